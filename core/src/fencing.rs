@@ -7,6 +7,7 @@
 //! |---|---|---|
 //! | A member starts without its data. | Peers know it by another birth, the random id of its data directory (`admission.rs`). | Peers refuse it, and it halts (`disputes.rs`). With `--auto-replace` it gets a new id (`newcomer.rs`). |
 //! | Only some members were restored, or forced to start. | The handshakes show different markers, which identify a history (`marker.rs`, `standing.rs`). | The two sides refuse each other. A member halts if a majority is on the other side. |
+//! | `--force-new-cluster` has stayed in a unit. | The member and its answering peers are a majority (`forcing.rs`). | It starts as an ordinary member. |
 //! | Most members start empty, and found the cluster again. | A peer of another history has keys. | The empty members are fenced (`findings.rs`). |
 //! | A removed member returns. | Peers refuse it as removed. | It halts, unless it still hears a leader. |
 //! | The only voter starts from an old copy. | A peer has a later list of members. | It halts, and marks its data directory. |
@@ -29,6 +30,7 @@ pub(crate) mod disputes;
 #[doc(hidden)]
 pub mod findings;
 #[doc(hidden)]
+pub mod forcing;
 pub mod lineage;
 pub mod marker;
 #[doc(hidden)]

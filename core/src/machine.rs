@@ -15,7 +15,7 @@
 //!
 //! Laws:
 //!  1. A command that changes keys raises the revision by exactly one. Its changes are numbered
-//!     from 0, in the order of its operations. Any other command leaves the revision as it is.
+//!     from 0, in the order of its operations. Only [`raise`] changes the revision otherwise.
 //!  2. A refused command changes nothing but the applied position.
 //!  3. The applied position moves with every entry, in the same batch as the entry's changes. All
 //!     commands of an entry, and all slices of a command, have the same position. So the state may
@@ -51,6 +51,7 @@ mod ledger;
 mod member;
 mod precheck;
 mod put;
+pub mod raise;
 pub mod rights;
 #[doc(hidden)]
 pub mod takeover;
@@ -71,6 +72,7 @@ use crate::machine::guard::{Act, Guard};
 use crate::machine::ledger::{Delta, Ledger};
 use crate::machine::task::Task;
 pub use crate::mvcc::compaction_cursor::compaction_cursor;
+use crate::mvcc::skipped::Skipped;
 use crate::mvcc::{Budget, ReadError};
 use crate::store::{Batch, Fault, Mark, Store, View};
 use crate::takeover::Rules;
@@ -144,6 +146,7 @@ pub struct Machine {
     /// All active alarms, each with whether it was raised automatically.
     alarms: Vec<ActiveAlarm>,
     raised: Raised,
+    skipped: Skipped,
 }
 
 impl Machine {
@@ -161,6 +164,7 @@ impl Machine {
             substitute: None,
             raised: alarm::raised(&alarms),
             alarms,
+            skipped: Skipped::load(view),
         }
     }
 
@@ -330,6 +334,13 @@ impl Machine {
         if matches!(command.op, Op::Auth(_)) {
             self.guard.refresh(&*store);
         }
+        if matches!(command.op, Op::Raise(_)) {
+            self.skipped = Skipped::load(store);
+        }
+    }
+
+    pub(crate) fn skipped(&self) -> &Skipped {
+        &self.skipped
     }
 
     /// Whether a command is allowed on the state of `view`. Applying the command checks this again.
@@ -432,6 +443,10 @@ fn decide(draft: &mut Draft<'_>, op: &Op, budget: &mut Budget) -> Result<Body, R
         Op::Member(change) => member::change(draft, change)?,
         Op::Started { member, started } => {
             member::start(draft, *member, *started);
+            Body::Done
+        }
+        Op::Raise(order) => {
+            raise::perform(draft, order);
             Body::Done
         }
         Op::ClusterVersion(version) => {

@@ -29,6 +29,7 @@ pub mod point;
 pub mod preload;
 pub mod range;
 pub mod resolve;
+pub mod skipped;
 pub mod state_hash;
 mod version_search;
 

@@ -46,6 +46,7 @@
 //! `Publish`, `Reply`.
 
 use crate::api::membership::{Advertised, Membership, PeerRefusal, Started};
+use crate::api::request::Raise;
 use crate::api::response::{Body, Response};
 use crate::api::status::Role;
 use crate::entry::{Entry, EntryKind, codec};
@@ -137,12 +138,14 @@ pub struct Recovered {
     pub log_began_late: bool,
     /// The births (ids of data directories) and the removed ids of a state that cannot be loaded.
     pub lost_membership: Option<Membership>,
+    /// For a forced start that may lack revisions which its cluster has given out.
+    pub raise: Option<Raise>,
 }
 
 impl Recovered {
     pub fn intact(boot: Boot) -> Recovered {
         let (losses, kept) = Default::default();
-        Recovered { boot, losses, kept, log_began_late: false, lost_membership: None }
+        Recovered { boot, losses, kept, log_began_late: false, lost_membership: None, raise: None }
     }
 }
 
@@ -208,14 +211,14 @@ impl Node {
         store: &impl Store,
         now: Instant,
     ) -> Result<Node, Fault> {
-        let Recovered { boot, losses, kept, log_began_late, lost_membership } = recovered;
+        let Recovered { boot, losses, kept, log_began_late, lost_membership, raise } = recovered;
         check_forced_start(&boot)?;
         let rng = Rng::new(config.seed).fork(config.member.0);
         let last_seq = boot.last_seq;
         let mut checkpoints = Checkpoints::new(boot.checkpoint.clone());
         let appends = Appends::new(last_seq, boot.last(), boot.hard_state.commit);
         let (boot, forced) =
-            boot.forced(config.member, config.incarnation, config.started.is_some());
+            boot.forced(config.member, config.incarnation, config.started.is_some(), raise);
         let birth = config.started.map_or(0, |started| started.birth);
         let disputes = Disputes::load(config.member, birth, &boot, store);
         let mut raft = Raft::open(config.member, &config.limits, rng, boot)?;

@@ -63,6 +63,7 @@ mod install;
 mod known_peers;
 mod loads;
 mod open;
+mod peek;
 mod phase;
 mod repair;
 mod rescue;

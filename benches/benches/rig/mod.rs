@@ -125,6 +125,7 @@ impl Rig {
             wal: WalOptions::default(),
             engine: EngineOptions::default(),
             force_new: false,
+            raise: Default::default(),
             accepted_copy: None,
             archives: false,
             advertised: None,

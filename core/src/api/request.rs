@@ -237,6 +237,19 @@ pub enum Op {
     },
     ClusterVersion(Version),
     Takeover(TakeoverOp),
+    Raise(Raise),
+}
+
+/// Lets the history after a restore or a forced start begin above the revisions of earlier ones
+/// ([`crate::machine::raise`]).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Raise {
+    /// The command has no effect at any other revision. So several leaders may propose it.
+    pub only_at: Option<Revision>,
+    /// The highest revision of the archive, or 0.
+    pub archived: Revision,
+    /// The proposer's wall clock.
+    pub unix_ms: u64,
 }
 
 /// An operation that has an effect only in a mixed cluster (founded by etcd, and still on etcd's log).
@@ -290,6 +303,7 @@ impl Op {
             | Op::Auth(_)
             | Op::Member(_)
             | Op::Started { .. }
+            | Op::Raise(_)
             | Op::ClusterVersion(_) => false,
         }
     }

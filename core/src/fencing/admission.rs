@@ -324,7 +324,7 @@ mod tests {
     #[test]
     fn restored_members_accept_each_other_and_refuse_members_from_before_the_restore() {
         let restored = |id, revision| {
-            member(id, 100, &[1, 2, 3], &[Marker::of_restore(Revision(revision)).id()])
+            member(id, 100, &[1, 2, 3], &[Marker::of_restore(Revision(revision), false).id()])
         };
         let mut one = restored(1, 7);
         let refused = Some(PeerRefusal::OtherHistory);
@@ -336,7 +336,7 @@ mod tests {
 
     #[test]
     fn a_peer_without_the_restore_marker_is_accepted_if_unused_or_it_knows_this_member() {
-        let mut one = member(1, 0, &[1, 2], &[Marker::of_restore(Revision(7)).id()]);
+        let mut one = member(1, 0, &[1, 2], &[Marker::of_restore(Revision(7), false).id()]);
         let mut two = member(2, 0, &[1, 2], &[]);
         two.own.log.has_entries = false;
         assert_eq!(one.objection(&introduction(&two)), None);

@@ -5,14 +5,14 @@
 //! these entries and keeps that table. So members of different releases have equal states and digests.
 //!
 //! Laws:
-//!  1. The marker of a restore depends only on the restored revision. So members that restore one
-//!     snapshot separately have the same history.
+//!  1. The marker of a restore depends only on the restored revision, and on whether the cluster
+//!     raises it. So members that restore one snapshot separately have the same history.
 //!  2. The marker of a forced start is random.
 //!
 //! Price: two restores of the same revision have the same marker. Only their members' births
 //! (random ids of the data directories) tell them apart.
 //!
-//! Worked example: n1 and n2 restore revision 7, and get the marker `ffffff0100000007`. n3 still has
+//! Worked example: n1 and n2 restore revision 7, and get the marker `ffffff0180000007`. n3 still has
 //! its data from before, without a marker. n1 and n2 refuse n3.
 
 use crate::id::{Incarnation, MemberId, Revision};
@@ -30,8 +30,8 @@ pub enum Marker {
 }
 
 impl Marker {
-    pub(crate) fn of_restore(newest: Revision) -> Marker {
-        Marker::Restored(fold(newest.0 as u64))
+    pub(crate) fn of_restore(newest: Revision, is_raised: bool) -> Marker {
+        Marker::Restored(fold(newest.0 as u64) ^ u32::from(is_raised) << 31)
     }
 
     pub(crate) fn of_forced_start(run: Incarnation) -> Marker {

@@ -104,6 +104,10 @@ impl<'a> Draft<'a> {
         self.next
     }
 
+    pub(super) fn set_revision(&mut self, revision: Revision) {
+        self.mark.revision = revision;
+    }
+
     pub(super) fn set_compacted(&mut self, revision: Revision) {
         self.mark.compacted = revision;
     }

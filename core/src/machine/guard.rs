@@ -146,6 +146,7 @@ impl Guard {
             Op::Publish { .. }
             | Op::Started { .. }
             | Op::ClusterVersion(_)
+            | Op::Raise(_)
             | Op::Audit(_)
             | Op::Takeover(_)
             | Op::LeaseExpire { .. }

@@ -32,6 +32,7 @@ use crate::api::response::Member;
 use crate::id::{Index, LeaseId, MemberId, Position, RevSub, Revision};
 use crate::mvcc::bump;
 use crate::mvcc::compaction_cursor::{PROGRESS_KEY, cursor_row};
+use crate::mvcc::skipped::{self, Skipped};
 use crate::store::{Batch, Change, Mark, Record, Row, Store, Table};
 use crate::takeover::merged;
 
@@ -44,6 +45,7 @@ pub struct Import {
     /// Whether the compaction is part of the new state already.
     is_compacted: bool,
     last: RevSub,
+    skipped: Skipped,
 }
 
 impl Import {
@@ -62,9 +64,19 @@ impl Import {
             compacted,
             is_compacted: compacted.0 < 0,
             last: RevSub::default(),
+            skipped: Skipped::default(),
         };
         store.absorb(&mut import.batch);
         import
+    }
+
+    /// Adds the revisions that the old store has skipped. Call this before the first record.
+    pub fn skipped(&mut self, store: &mut dyn Store, skipped: Skipped) {
+        let row = skipped.row(self.compacted);
+        if !row.is_empty() {
+            self.set(store, Table::Meta, Bytes::from_static(skipped::KEY), row);
+        }
+        self.skipped = skipped;
     }
 
     /// Adds a record. `kv` is the encoded pair, for a deletion only its key.
@@ -84,7 +96,9 @@ impl Import {
         if kv.is_empty() && !tombstone {
             self.last = at;
             self.move_to(store, at.main);
-            self.set(store, Table::Meta, Bytes::from_static(bump::KEY), bump::row(at));
+            if !self.skipped.is_first(at.main) {
+                self.set(store, Table::Meta, Bytes::from_static(bump::KEY), bump::row(at));
+            }
             return Ok(());
         }
         let pair = KeyValue::decode(kv).ok_or("it is not an encoded key-value pair")?;

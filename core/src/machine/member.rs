@@ -69,7 +69,8 @@ pub fn is_removed(view: &dyn View, id: MemberId) -> bool {
 /// restore.
 pub fn mark_restored(store: &mut dyn Store) {
     let mut batch = Batch::new(store.mark());
-    let key = key_of(Marker::of_restore(store.mark().revision).id());
+    let is_raised = super::raise::owed(store).is_some();
+    let key = key_of(Marker::of_restore(store.mark().revision, is_raised).id());
     batch.push(Change::Set { table: Table::Removed, key, value: Bytes::new() });
     store.absorb(&mut batch);
     lineage::begin_restored(store);

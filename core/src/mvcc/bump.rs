@@ -6,9 +6,12 @@
 //! Laws:
 //!  1. Snapshots include the record, and so do hashes that are compared with an etcd's.
 //!  2. Other hashes leave the record out, because earlier releases dropped it during an import.
+//!  3. A state without a write since its [raise](crate::machine::raise) has a further such record.
+//!     etcd learns the revision of a snapshot only from its records.
 
 use bytes::{Buf, Bytes};
 
+use super::skipped::Skipped;
 use crate::id::RevSub;
 use crate::store::{Record, Table, View};
 
@@ -19,8 +22,13 @@ pub(crate) fn row(at: RevSub) -> Bytes {
     [&at.main.0.to_be_bytes()[..], &at.sub.to_be_bytes()].concat().into()
 }
 
-pub(super) fn record(view: &dyn View) -> Option<Record> {
-    let mut row = view.table(Table::Meta, KEY)?;
-    let at = RevSub::new(row.try_get_i64().ok()?, row.try_get_u32().ok()?);
-    Some(Record { at, prev: None, tombstone: false, kv: Bytes::new() })
+/// The bump records of a state, in order.
+pub(super) fn records(view: &dyn View) -> impl Iterator<Item = Record> + use<> {
+    let stored = view
+        .table(Table::Meta, KEY)
+        .and_then(|mut row| Some(RevSub::new(row.try_get_i64().ok()?, row.try_get_u32().ok()?)));
+    let newest = RevSub { main: view.mark().revision, sub: 0 };
+    let raised = Skipped::load(view).is_first(newest.main).then_some(newest);
+    let record = |at| Record { at, prev: None, tombstone: false, kv: Bytes::new() };
+    stored.into_iter().chain(raised).map(record)
 }

@@ -78,6 +78,7 @@ impl HashKv {
         if revision > 0 && revision < mark.compacted.0 {
             return Err(Rejection::Compacted);
         }
+        super::skipped::check(view, revision)?;
         if revision > mark.revision.0 {
             return Err(Rejection::FutureRevision);
         }
@@ -171,7 +172,7 @@ impl HashKv {
     fn read(&mut self, view: &dyn View, lives: bool) {
         let alive_at = if lives { self.revision } else { self.compacted };
         let kept = Kept::new(self.compacted, alive_at, self.revision).with_bump(view);
-        let may_differ = bump::record(view).is_some() || self.is_of_compaction && !lives;
+        let may_differ = bump::records(view).next().is_some() || self.is_of_compaction && !lives;
         self.crc_for_etcd = may_differ.then_some(self.crc);
         self.stage = Stage::Reading { kept, has_living_key: lives };
     }

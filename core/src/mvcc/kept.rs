@@ -36,8 +36,8 @@ pub struct Kept {
     last: Revision,
     /// Whether deletions at the compacted revision count.
     has_deletions: bool,
-    /// The record of `--bump-revision`, until it is added to the batch.
-    bump: Option<Record>,
+    /// The bump records that are not in the batch yet.
+    bumps: Vec<Record>,
     next: RevSub,
     read_all: bool,
     batch: VecDeque<Record>,
@@ -55,7 +55,7 @@ impl Kept {
             alive_at,
             last,
             has_deletions: false,
-            bump: None,
+            bumps: Vec::new(),
             next: RevSub::default(),
             read_all: false,
             batch: VecDeque::new(),
@@ -75,7 +75,8 @@ impl Kept {
     /// Also visits the record that etcd's `--bump-revision` writes. It has no key and no value.
     #[must_use]
     pub fn with_bump(self, view: &dyn View) -> Kept {
-        Kept { bump: bump::record(view).filter(|record| record.at.main <= self.last), ..self }
+        let bumps = bump::records(view).filter(|record| record.at.main <= self.last).collect();
+        Kept { bumps, ..self }
     }
 
     /// Continues until the budget is spent or `visit` breaks. Returns true when every record was
@@ -116,11 +117,11 @@ impl Kept {
             }
             budget.spend(1, record.kv.len());
             self.next = RevSub { sub: record.at.sub + 1, ..record.at };
-            self.batch.extend(self.bump.take_if(|bump| bump.at < record.at));
+            self.batch.extend(self.bumps.extract_if(.., |bump| bump.at < record.at));
             self.batch.push_back(record.clone());
             ControlFlow::Continue(())
         })?;
-        self.batch.extend(self.bump.take_if(|_| self.read_all));
+        self.batch.extend(self.bumps.extract_if(.., |_| self.read_all));
         Ok(())
     }
 

@@ -47,7 +47,7 @@ use crate::api::query::RangeAnswer;
 use crate::api::rejection::Rejection;
 use crate::api::request::{Range, SortOrder, SortTarget};
 use crate::id::{LeaseId, RevSub, Revision};
-use crate::mvcc::{Budget, Pairs, ReadError, VersionSearch, decode_pair};
+use crate::mvcc::{Budget, Pairs, ReadError, VersionSearch, decode_pair, skipped};
 use crate::store::{Fault, Mark, Pair, Row, View};
 use crate::support::answer_memory::Hold;
 use crate::support::arena::Arena;
@@ -192,6 +192,7 @@ impl Found {
 impl RangeScan {
     /// A read at the revision that `range` names, or at the newest one of `view`.
     pub fn new(view: &dyn View, range: &Range) -> Result<RangeScan, Rejection> {
+        skipped::check(view, range.revision)?;
         let below = bound(view.mark(), range.revision)?;
         Ok(RangeScan { pinned: true, ..RangeScan::bounded(view, range, below) })
     }

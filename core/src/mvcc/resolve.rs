@@ -33,7 +33,7 @@ use crate::api::unread::Content;
 use crate::id::{RevSub, Revision};
 use crate::mvcc::comparison::Comparison;
 use crate::mvcc::range::RangeScan;
-use crate::mvcc::{Budget, ReadError, check_range, read_within};
+use crate::mvcc::{Budget, ReadError, check_range, read_within, skipped};
 use crate::store::{Fault, View};
 use crate::support::answer_memory::{Hold, Sealed};
 
@@ -414,6 +414,7 @@ fn begin_branch(view: &dyn View, txn: Txn, succeeded: bool) -> Result<Stage, Rea
     for op in &branch {
         if let TxnOp::Range(range) = op {
             check_range(view, range)?;
+            skipped::check(view, range.revision)?;
         }
     }
     let reads = branch.into_iter().map(|op| match op {

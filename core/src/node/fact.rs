@@ -71,6 +71,11 @@ pub enum Fact {
         revision: Revision,
         before: Revision,
     },
+    /// A new history has skipped the revisions between `before` and `revision`.
+    Raised {
+        revision: Revision,
+        before: Revision,
+    },
     /// A compaction has removed everything it could.
     CompactionFinished {
         revision: Revision,
@@ -220,6 +225,7 @@ impl fmt::Display for Fact {
             Fact::Compacted { revision, before } => {
                 write!(f, "decided to compact from {before} to {revision}")
             }
+            Fact::Raised { revision, before } => write!(f, "raised {before} to {revision}"),
             Fact::CompactionFinished { revision } => write!(f, "compacted to {revision}"),
             Fact::CheckpointSaved { at } => write!(f, "checkpoint at {at}"),
             Fact::Reclaimed { bytes } => write!(f, "gave back {bytes} bytes"),

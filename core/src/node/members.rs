@@ -180,7 +180,8 @@ impl Members {
     ) -> Members {
         let start = config.started;
         let forced_in = (!forced.is_empty()).then_some(next);
-        let force_new_entry = forced.last().map(|entry| entry.at.index);
+        let last_change = forced.iter().rfind(|entry| entry.kind == EntryKind::ConfChange);
+        let force_new_entry = last_change.map(|entry| entry.at.index);
         let mut members =
             Members { start, forced, forced_in, force_new_entry, ..Members::default() };
         members.set_membership(config.member, machine::membership(view));

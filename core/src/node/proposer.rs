@@ -25,6 +25,7 @@ pub(super) mod dater;
 pub(super) mod gathering;
 pub(super) mod in_flight;
 pub(super) mod queue;
+mod raiser;
 
 use super::NodeConfig;
 use super::ready::appends::Appends;
@@ -44,6 +45,7 @@ use dater::Dater;
 use gathering::Gathering;
 use in_flight::InFlight;
 use queue::Queue;
+use raiser::Raiser;
 
 /// What happens to commands that a leader has accepted and then lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,6 +67,7 @@ pub(super) struct Proposer {
     in_flight: InFlight,
     /// Adds timestamps to the entries that this member appends as the leader.
     pub dater: Dater,
+    raiser: Raiser,
     /// The crate `raft` has dropped a proposal since the last tick.
     was_dropped: bool,
 }
@@ -78,6 +81,7 @@ impl Proposer {
             gathering: Gathering::default(),
             in_flight: InFlight::default(),
             dater: Dater::default(),
+            raiser: Raiser::default(),
             was_dropped: false,
         }
     }
@@ -125,6 +129,7 @@ impl Proposer {
         if raft.awaits_change() {
             return;
         }
+        self.raise_first(raft);
         for mut proposal in self.gathering.take() {
             for entry in &mut proposal.entries {
                 entry.data = self.dater.dated(&entry.data, raft);
@@ -144,6 +149,7 @@ impl Proposer {
         limits: &Limits,
         raft: &mut Raft,
     ) -> Option<usize> {
+        self.raise_first(raft);
         let next = self.queue.next(audit, self.dater.time(raft), limits)?;
         let term = raft.term();
         if raft.propose(next.entry.clone()) {

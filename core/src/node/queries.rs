@@ -53,6 +53,7 @@ impl Node {
             .with(Condition::Leaves, self.members.is_leaving())
             .with(Condition::OnlyVotes, self.members.only_votes())
             .with(Condition::Forces, self.members.is_forcing(self.appends.newest_synced()))
+            .with(Condition::OwesRaise, self.proposer.owes_raise())
             .with(Condition::Mixed, self.is_mixed())
     }
 

@@ -68,9 +68,11 @@ pub enum Condition {
     Withdrawn,
     /// It has not applied a committed change of the voters (`node/takeover/stall.rs`).
     MissesChange,
+    /// Its state was restored, and the revision is not raised yet (`node/proposer/raiser.rs`).
+    OwesRaise,
 }
 
-const FORBIDDEN: [(Condition, &[Duty]); 13] = {
+const FORBIDDEN: [(Condition, &[Duty]); 14] = {
     use Duty::*;
     [
         // An empty store must not be archived. Nor can it show whether the cluster has etcds.
@@ -87,6 +89,8 @@ const FORBIDDEN: [(Condition, &[Duty]); 13] = {
         (Condition::Withdrawn, &[Serve]),
         (Condition::MissesChange, &[Lead]),
         (Condition::Forces, &[Apply]),
+        // The new timeline would seem to have the skipped revisions, and hide the old one's.
+        (Condition::OwesRaise, &[Archive]),
         // No archiving, because a restore would apply etcd's entries by Holdfast's rules. No alarm
         // from a learner, because it would stop the writes of the etcds.
         (Condition::Mixed, &[ManageMembers, Archive, RecordTimes, AlarmAsLearner, LendRecords]),

@@ -19,7 +19,7 @@ use raft::eraftpb::ConfChangeType;
 use super::raw::{Progress, Raw};
 use super::{Boot, Raft, message};
 use crate::api::membership::MemberChange;
-use crate::api::request::Op;
+use crate::api::request::{Op, Raise};
 use crate::api::status::Role;
 use crate::entry::command::Command;
 use crate::entry::{Entry, EntryKind, codec};
@@ -37,7 +37,7 @@ impl Boot {
     /// counts the whole log as committed. Returns the entries that are not on disk yet.
     ///
     /// If the member publishes a birth (data directory id), an earlier entry has the [`Marker`]
-    /// that identifies the new history.
+    /// that identifies the new history. A later entry has `raise`.
     ///
     /// Uncommitted entries stay, because the other members may have committed them and answered
     /// their clients. Only an uncommitted removal of this member is replaced by an empty entry,
@@ -50,6 +50,7 @@ impl Boot {
         member: MemberId,
         incarnation: Incarnation,
         has_birth: bool,
+        raise: Option<Raise>,
     ) -> (Boot, Vec<Entry>) {
         let is_forced = self.force_new && self.last().index > Index(0);
         if !is_forced {
@@ -69,10 +70,19 @@ impl Boot {
         let last = self.last();
         let term = self.hard_state.term.max(last.term).max(Term(1));
         let marker = has_birth.then(|| add_marker(member, incarnation));
-        for command in marker.into_iter().chain([command]) {
+        let changes = marker.into_iter().chain([command]);
+        let changes = changes.map(|it| (EntryKind::ConfChange, codec::encode_entry(&[it])));
+        let raise = raise.map(|raise| {
+            let data = codec::encode_entry(&[Command::own(member, incarnation, Op::Raise(raise))]);
+            let is_dated = raise.unix_ms > 0;
+            (
+                EntryKind::Normal,
+                if is_dated { codec::with_time(&data, raise.unix_ms) } else { data },
+            )
+        });
+        for (kind, data) in changes.chain(raise) {
             let at = Position { term, index: self.last().index.next() };
-            let data = codec::encode_entry(&[command]);
-            self.entries.push(Entry { at, kind: EntryKind::ConfChange, data });
+            self.entries.push(Entry { at, kind, data });
         }
         self.hard_state.term = term;
         self.hard_state.commit = self.last().index;

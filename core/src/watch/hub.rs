@@ -15,7 +15,8 @@
 //!  4. `created` is the first message. Nothing follows a cancellation that the client has asked
 //!     for.
 //!  5. A watcher that starts before the compacted revision ends with a message that names that
-//!     revision (W8, which only `core/tests/properties/watch.rs` has).
+//!     revision (W8, which only `core/tests/properties/watch.rs` has). A watcher that starts at a
+//!     [skipped](crate::mvcc::skipped) revision ends in the same way.
 //!  6. A watcher gets no event from before its start, and no progress before the store has reached
 //!     its start (W9).
 //!  7. A watcher that is behind only because events were left out of a publication is not cancelled
@@ -36,7 +37,7 @@ use super::load::EventLoad;
 use super::log::EventLog;
 use super::own_changes::ChangeRoom;
 use super::ready::ReadyStreams;
-use super::stream::{PollContext, Stream};
+use super::stream::{PollContext, Start, Stream};
 use super::{WatchRequest, WatchResponse, WatchStreamId, send};
 use crate::api::kv::KeyValue;
 use crate::api::response::Event;
@@ -44,6 +45,7 @@ use crate::id::{RevSub, Revision};
 use crate::limits::Limits;
 use crate::mvcc::Budget;
 use crate::mvcc::preload::Preload;
+use crate::mvcc::skipped::Skipped;
 use crate::store::{Fault, Mark, View};
 use crate::support::ageing::Ageing;
 use crate::support::rng::Rng;
@@ -252,7 +254,12 @@ impl Hub {
         let Some(state) = self.streams.get_mut(&stream) else { return };
         match request {
             WatchRequest::Create(create) => {
-                state.create(create, published, self.announcing.is_some(), routes);
+                let skipped_to = (create.start > 0 && create.start < published.revision.0)
+                    .then(|| Skipped::load(view).first_after(Revision(create.start)))
+                    .flatten();
+                let start =
+                    Start { mark: published, announcing: self.announcing.is_some(), skipped_to };
+                state.create(create, start, routes);
             }
             WatchRequest::Cancel { id } => state.cancel(id, published, routes),
             WatchRequest::Progress => state.request_progress(self.announced.revision),

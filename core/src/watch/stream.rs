@@ -74,6 +74,16 @@ pub(super) struct Stream {
     is_ready: bool,
 }
 
+/// The state in which a watcher is created.
+#[derive(Clone, Copy)]
+pub(super) struct Start {
+    pub mark: Mark,
+    /// Whether the changes up to `mark` are still being matched to watchers.
+    pub announcing: bool,
+    /// If the watcher's first revision was skipped, the first revision of the next history.
+    pub skipped_to: Option<Revision>,
+}
+
 pub(super) struct PollContext<'a> {
     /// The state up to which watchers get events, with the newest known compacted revision.
     pub mark: Mark,
@@ -163,15 +173,9 @@ impl Stream {
         std::mem::take(&mut self.is_ready)
     }
 
-    /// Starts a watcher, or refuses to. `announcing` says that the changes up to `mark` are still
-    /// being matched to watchers.
-    pub fn create(
-        &mut self,
-        create: WatchCreate,
-        mark: Mark,
-        announcing: bool,
-        routes: &mut KeyIndex<Target>,
-    ) {
+    /// Starts a watcher, or refuses to.
+    pub fn create(&mut self, create: WatchCreate, start: Start, routes: &mut KeyIndex<Target>) {
+        let Start { mark, announcing, skipped_to } = start;
         let refused = if create.start < 0 {
             Some(Rejection::Compacted.text())
         } else if create.keys.is_empty() {
@@ -185,7 +189,10 @@ impl Stream {
             return self.refuse(reason, mark);
         }
         let id = if create.id == 0 { self.choose_id() } else { create.id };
-        let watcher = Watcher::new(create, mark.revision, announcing);
+        let mut watcher = Watcher::new(create, mark.revision, announcing);
+        if skipped_to.is_some() {
+            watcher.phase = Phase::Compacted;
+        }
         match watcher.phase {
             Phase::Behind { next } => self.unsynced.insert(id, next),
             Phase::Synced(_) => {
@@ -197,6 +204,7 @@ impl Stream {
         let mut created = send::control(mark.revision, id);
         created.created = true;
         self.control.push_back(created);
+        self.control.extend(skipped_to.map(|first| send::compacted(first.max(mark.compacted), id)));
     }
 
     pub fn refuse(&mut self, reason: &str, mark: Mark) {

@@ -48,6 +48,7 @@ pub fn is_told(fact: &Fact) -> bool {
         | Fact::HashAsked { .. }
         | Fact::HashTold { .. }
         | Fact::Compacted { .. }
+        | Fact::Raised { .. }
         | Fact::CompactionFinished { .. }
         | Fact::DamageLeft { .. }
         | Fact::Scrubbed { .. }
@@ -163,6 +164,7 @@ fn op(op: &Op) -> String {
         | Op::Publish { .. } => "another command".to_owned(),
         Op::Member(change) => change.to_string(),
         Op::Started { member, .. } => format!("{member} has started"),
+        Op::Raise(_) => "raise".into(),
         Op::ClusterVersion(version) => format!("cluster version {version}"),
     }
 }

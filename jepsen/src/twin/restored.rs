@@ -45,7 +45,7 @@ pub async fn compare(
     restored.layout.flags.extend(FLAGS.map(str::to_owned));
     let (program, arguments) = target.util.split_first().expect("there is a program");
     let mut restore = Command::new(program);
-    restore.args(arguments).args(["snapshot", "restore"]).arg(&file);
+    restore.args(arguments).args(["snapshot", "restore", "--bump-revision=0"]).arg(&file);
     run(restore.args(restored.identity(0)))?;
     let addresses = super::start(target.side, &mut restored).await?;
     let name = format!("{} with the snapshot of {}", target.side.name(), source.name);

@@ -149,7 +149,7 @@ impl Refusal {
             ),
             Refusal::OtherHistory => format!(
                 "{who} has another history than the other; only one of the two was restored or has gone \
-                 through --force-new-cluster, or they were restored from different snapshots"
+                 through --force-new-cluster, or they were restored from different snapshots or with another --bump-revision"
             ),
             Refusal::Twin { is_proven: false } => format!(
                 "{who} is still connected to another process with the other's member id; that is normal \

@@ -89,6 +89,7 @@ pub(crate) fn encode(op: &Op, out: &mut Vec<u8>) {
         | Op::Audit(_)
         | Op::Takeover(_)
         | Op::Member(_)
+        | Op::Raise(_)
         | Op::Started { .. } => {
             field(AUTH_STATUS, &(), out);
         }

@@ -17,11 +17,13 @@ use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 use holdfast_core::api::membership::Advertised;
+use holdfast_core::api::request::Raise;
 use holdfast_core::id::Incarnation;
 use holdfast_core::inspector::CompactionHashes;
 use holdfast_core::limits::Limits;
 use holdfast_core::node;
 use holdfast_core::store::{Cause, Fault, FaultKind};
+use holdfast_member::archive::wall_clock;
 use holdfast_member::auth::jwt::Signer;
 use holdfast_member::auth::{AuthOptions, TokenOptions};
 use holdfast_member::config::MemberConfig;
@@ -54,6 +56,7 @@ mod connection;
 pub mod control;
 mod descriptors;
 mod facts;
+mod forced;
 pub mod join;
 mod late_names;
 mod lock;
@@ -232,6 +235,8 @@ fn tell_of_local_address(address: Option<IpAddr>) {
 struct Opened<M: Machine> {
     directory: M::Directory,
     is_new: bool,
+    /// Whether `--force-new-cluster` applies to this start.
+    is_forced: bool,
     tls: MemberTls,
     identity: MemberIdentity,
 }
@@ -271,14 +276,17 @@ impl<M: Machine> Opened<M> {
         let search = Self::identify(machine, runtime, config, &directory, loss.as_ref());
         let (tls, identity) = while_unchanged(config, &directory, runtime, search).await?;
         if loss.is_none() {
-            return Ok(Opened { directory, is_new, tls, identity });
+            let network = PeerNetwork { runtime, tls: &tls };
+            let asking = forced::is_forced(config, directory.disk(), &network);
+            let is_forced = while_unchanged(config, &directory, runtime, asking).await?;
+            return Ok(Opened { directory, is_new, is_forced, tls, identity });
         }
         directory.give_up_files()?;
         let directory = machine.open_directory(config)?;
         if Engine::exists(directory.disk())? {
             return Err(changed(config, "it has other data now".to_owned()).into());
         }
-        Ok(Opened { directory, is_new, tls, identity })
+        Ok(Opened { directory, is_new, is_forced: false, tls, identity })
     }
 
     /// Finds the member's identity, and writes nothing to its folder.
@@ -319,8 +327,8 @@ async fn run_member<M: Machine>(
 ) -> Result<(), Failure> {
     // The code below may mark the directory as unusable. It stays locked until then, so that the
     // next process finds the mark.
-    let Opened { directory, is_new, tls, identity } = opened;
-    let member = member_config(config, directory.disk(), identity, tls)?;
+    let Opened { directory, is_new, is_forced, tls, identity } = opened;
+    let member = member_config(config, directory.disk(), identity, tls, is_forced)?;
     control.set_id(member.boot.member);
     facts::log_start(member.boot.cluster, member.boot.member, is_new);
     let ended = machine.serve(config, member, &directory, control).await;
@@ -358,12 +366,13 @@ fn member_config(
     disk: &dyn Disk,
     identity: MemberIdentity,
     tls: MemberTls,
+    is_forced: bool,
 ) -> Result<MemberConfig, Fault> {
     let budget = Budget::of(config);
     let entropy = |error| Fault::system("cannot draw random numbers", "/dev/urandom", error);
     let MemberIdentity { member, cluster, genesis, members } = identity;
-    if config.force_new_cluster {
-        info!(member_id = %identity::Hex(member.0), "forcing restart member, if it has data to go on with");
+    if is_forced {
+        info!(member_id = %identity::Hex(member.0), "forcing restart member");
     }
     let seed = identity::random().map_err(entropy)?;
     let (quota_bytes, quota_shown) = quota(config.quota_backend_bytes, disk.space());
@@ -383,7 +392,8 @@ fn member_config(
             limits,
             seed,
             genesis,
-            force_new: config.force_new_cluster,
+            force_new: is_forced,
+            raise: Raise { unix_ms: wall_clock().0, ..Raise::default() },
             accepted_copy: config.accepted_copy,
             archives: config.archive.is_some(),
             advertised: Some(advertised.clone()),

@@ -235,7 +235,8 @@ impl Archive {
     }
 }
 
-/// The machine's wall clock. Only the times of log entries and of the archive depend on it.
+/// The machine's wall clock. The times of log entries and of the archive depend on it, and so does
+/// the first revision after a restore.
 #[doc(hidden)]
 pub fn wall_clock() -> Time {
     let since = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();

@@ -182,6 +182,7 @@ mod tests {
                 wal: Default::default(),
                 engine: Default::default(),
                 force_new: false,
+                raise: Default::default(),
                 accepted_copy: None,
                 archives: false,
                 advertised: None,

@@ -354,6 +354,7 @@ impl Metrics {
                 | Fact::HashAsked { .. }
                 | Fact::HashTold { .. }
                 | Fact::Compacted { .. }
+                | Fact::Raised { .. }
                 | Fact::CompactionFinished { .. }
                 | Fact::CheckpointSaved { .. }
                 | Fact::Reclaimed { .. }

@@ -30,10 +30,13 @@ use std::sync::Arc;
 use holdfast_archive::inventory::Target;
 use holdfast_archive::name::Timeline;
 use holdfast_archive::time::Time;
+use holdfast_core::api::request::Raise;
 use holdfast_core::api::response::Member;
 use holdfast_core::entry::HardState;
 use holdfast_core::id::{Position, Revision};
+use holdfast_core::machine::raise;
 use holdfast_core::store::View;
+use holdfast_member::archive::wall_clock;
 use holdfast_member::restore::{NewState, Progress, end};
 use holdfast_settings::config::{Config, ids};
 use holdfast_storage::disk::FileOptions;
@@ -64,7 +67,7 @@ mod stopped;
 #[doc(hidden)]
 pub use check::{Verdict, check_member};
 #[doc(hidden)]
-pub use salvage::{Salvaged, salvage_member};
+pub use salvage::{Accepted, Salvaged, salvage_member};
 #[doc(hidden)]
 pub use source::open_snapshot;
 
@@ -94,12 +97,9 @@ pub struct Order<'a> {
     /// Accept a file without a checksum, or with a wrong one. If the log of a stopped Holdfast
     /// cannot be read, accept its checkpoint alone.
     pub skip_hash_check: bool,
-    /// Raise the newest revision by this number, and compact the store there. Watchers then learn
-    /// that they have to start over.
-    ///
-    /// If this is `None`, a restore from an archive raises the revision above all revisions that
-    /// clients can have seen. If resource versions went back, Kubernetes would mistake new data for
-    /// data that it has seen.
+    /// Raise the newest revision by this number, and compact the store there, as etcd does. 0 keeps
+    /// the revisions. With `None`, the cluster raises the revision when it starts
+    /// ([`holdfast_core::machine::raise`]).
     pub bump_revision: Option<u64>,
 }
 
@@ -111,8 +111,8 @@ pub struct Restored {
     pub records: u64,
     /// The timeline that was restored. `None` if the source is no archive.
     pub timeline: Option<Timeline>,
-    /// The number that was added to the revision.
-    pub raised: u64,
+    /// The revision at which the cluster would go on if it started now. `None` with `--bump-revision`.
+    pub raised_to: Option<Revision>,
     /// The time of the last restored entry. `None` if the source does not record it.
     pub time: Option<Time>,
     /// Whether the first change that was not restored has no timestamp, and so may be older than
@@ -171,9 +171,10 @@ fn make(
     let hard_state = HardState { term: at.term, vote: None, commit: at.index };
     let mut store =
         Volumes::begin_import(disk, EngineIdentity { cluster, member }, at, hard_state)?;
-    let new_state = NewState { at, members: &members, removed: &[], bump: order.bump_revision };
+    let bump = order.bump_revision.filter(|bump| *bump > 0);
+    let new_state = NewState { at, members: &members, removed: &[], bump };
     let importer = Importer { config, new_state, store: &mut store, progress };
-    let Imported { records, timeline, raised, time, is_next_undated } = match source {
+    let Imported { records, timeline, archived, time, is_next_undated } = match source {
         OpenSource::Snapshot(file, None) => importer.snapshot(file)?,
         OpenSource::Snapshot(file, Some(path)) => importer.unchecked_snapshot(file, path)?,
         OpenSource::Etcd(etcd) => importer.etcd(etcd)?,
@@ -182,8 +183,14 @@ fn make(
         OpenSource::Archive(moment) => importer.archive(moment, directory)?,
     };
     let revision = store.mark().revision;
+    let mut raised_to = None;
+    if order.bump_revision.is_none() {
+        raise::owe(&mut store, archived);
+        let now = Raise { only_at: None, archived, unix_ms: wall_clock().0 };
+        raised_to = raise::first_revision(&now, revision);
+    }
     end(store)?;
-    Ok(Restored { members, revision, records, timeline, raised, time, is_next_undated })
+    Ok(Restored { members, revision, records, timeline, raised_to, time, is_next_undated })
 }
 
 /// Whether a directory is empty or missing.

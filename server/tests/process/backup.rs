@@ -3,3 +3,4 @@
 mod archive;
 mod bucket;
 mod restore;
+mod revisions;

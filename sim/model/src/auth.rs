@@ -166,6 +166,7 @@ impl Users {
             Op::Publish { .. }
             | Op::Started { .. }
             | Op::ClusterVersion(_)
+            | Op::Raise(_)
             | Op::Audit(_)
             | Op::Takeover(_)
             | Op::LeaseExpire { .. }

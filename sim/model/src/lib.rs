@@ -30,6 +30,7 @@ pub mod auth;
 mod hash;
 mod intervals;
 mod members;
+mod raise;
 mod range;
 mod read;
 pub mod space;
@@ -84,6 +85,8 @@ pub struct Model {
     keys: BTreeMap<Bytes, Vec<Version>>,
     revision: Revision,
     compacted: Revision,
+    /// The revision before each raise, and the one after it.
+    raises: Vec<(Revision, Revision)>,
     alarms: BTreeSet<Alarm>,
     /// All states of the alarms, each with the number of commands that led to it.
     alarms_were: Vec<(usize, BTreeSet<Alarm>)>,
@@ -110,6 +113,7 @@ impl Default for Model {
             keys: BTreeMap::new(),
             revision: Revision::EMPTY,
             compacted: Revision(-1),
+            raises: Vec::new(),
             alarms: BTreeSet::new(),
             alarms_were: vec![(0, BTreeSet::new())],
             readable: 0,
@@ -378,6 +382,10 @@ impl Model {
             }
             Op::Publish { member, name, client_urls } => {
                 self.members.publish(*member, name, client_urls);
+                Ok((self.revision, AnswerBody::Compact))
+            }
+            Op::Raise(raise) => {
+                self.raise(raise);
                 Ok((self.revision, AnswerBody::Compact))
             }
             // The model ignores what members report about themselves. No client gets these answers.

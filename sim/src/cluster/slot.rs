@@ -238,6 +238,7 @@ impl Slot {
             wal: swarm.wal_options(),
             engine: swarm.engine_options(self.rng.next()),
             force_new: self.forced,
+            raise: Default::default(),
             accepted_copy: self.accepted_copy,
             archives: swarm.archives,
             advertised: None,

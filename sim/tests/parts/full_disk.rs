@@ -66,6 +66,7 @@ fn start(disk: &Arc<SimDisk>, run: u64, now: Instant) -> Driver {
         },
         engine: EngineOptions { seed: run, ..EngineOptions::default() },
         force_new: false,
+        raise: Default::default(),
         accepted_copy: None,
         archives: false,
         advertised: None,

@@ -22,6 +22,7 @@ fn a_member_that_has_joined_etcd_starts_with_a_lost_log_and_waits_for_its_entrie
         wal: drawn.wal_options(),
         engine: drawn.engine_options(run),
         force_new: false,
+        raise: Default::default(),
         accepted_copy: None,
         archives: false,
         advertised: None,

@@ -6,6 +6,7 @@
 //!                  confState                                  JSON
 //!                  storageVersion                             text, since 3.6
 //!                  scheduledCompactRev, finishedCompactRev    a revision as in the bucket `key`
+//!                  holdfastSkipped                            pairs of numbers as above: start, end
 //! cluster          clusterVersion                             text
 //!                  downgrade                                  JSON
 //! members          id in hexadecimal digits                   JSON
@@ -19,6 +20,7 @@
 //! ```
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use holdfast_bolt::{ReadAt, Reader};
 use prost::Message;
@@ -42,6 +44,8 @@ pub struct State {
     /// The revision of the last compaction that was requested.
     pub scheduled_compaction: Option<i64>,
     pub finished_compaction: Option<i64>,
+    /// The revisions that Holdfast has skipped after a restore or a forced start. etcd ignores them.
+    pub skipped: Vec<Range<i64>>,
     /// The lowest version that members may have, such as `3.6.0`.
     pub cluster_version: Option<String>,
     /// Whether members may run an older version. Since 3.5.
@@ -128,6 +132,7 @@ impl State {
             b"confState" => self.conf_state = Some(ConfState::read(value)?),
             b"storageVersion" => self.storage_version = Some(text(value)?),
             b"scheduledCompactRev" => self.scheduled_compaction = Some(revision(value)?),
+            b"holdfastSkipped" => self.skipped = ranges(value)?,
             b"finishedCompactRev" => self.finished_compaction = Some(revision(value)?),
             _ => {}
         }
@@ -182,7 +187,10 @@ impl State {
         };
         let number = |number: u64| (number > 0).then(|| number.to_be_bytes().to_vec());
         let conf_state = self.conf_state.as_ref().map(|state| state.json().to_string().into());
+        let skipped = self.skipped.iter().flat_map(|range| [range.start, range.end]);
+        let skipped: Vec<u8> = skipped.flat_map(i64::to_be_bytes).collect();
         stored([
+            ("holdfastSkipped", Some(skipped).filter(|row| !row.is_empty())),
             ("consistent_index", number(self.consistent_index)),
             ("term", number(self.term)),
             ("confState", conf_state),
@@ -303,6 +311,14 @@ fn stored<const N: usize>(
 fn number(value: &[u8]) -> Result<u64, String> {
     let bytes = value.try_into().map_err(|_| format!("it has {} bytes, not 8", value.len()))?;
     Ok(u64::from_be_bytes(bytes))
+}
+
+fn ranges(value: &[u8]) -> Result<Vec<Range<i64>>, String> {
+    let range = |pair: &[u8]| {
+        let (start, end) = pair.split_at(pair.len() / 2);
+        Ok(number(start)?.cast_signed()..number(end)?.cast_signed())
+    };
+    value.chunks(16).map(range).collect()
 }
 
 fn revision(value: &[u8]) -> Result<i64, String> {

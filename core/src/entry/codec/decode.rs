@@ -15,7 +15,7 @@ use crate::api::alarm::AlarmOp;
 use crate::api::audit::Audit;
 use crate::api::key_range::{KeyRange, RangeEnd};
 use crate::api::request::{
-    Compare, CompareResult, CompareTarget, DeleteRange, Identity, LeaseNote, Op, Put, Range,
+    Compare, CompareResult, CompareTarget, DeleteRange, Identity, LeaseNote, Op, Put, Raise, Range,
     SortOrder, SortTarget, Txn, TxnOp,
 };
 use crate::api::response::AlarmKind;
@@ -91,6 +91,11 @@ impl<'a> Reader<'a> {
             },
             9 => Op::LeaseCheckpoint(self.list(Reader::lease_note)?),
             10 => Op::LeaseExpire { id: self.lease()?, granted: Index(self.varint()?) },
+            11 => Op::Raise(Raise {
+                only_at: Some(Revision(self.int()?)).filter(|revision| revision.0 != 0),
+                archived: Revision(self.int()?),
+                unix_ms: self.varint()?,
+            }),
             0x50 => Op::Auth(self.auth()?),
             kind => return self.member_op(kind),
         })

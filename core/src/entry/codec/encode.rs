@@ -74,6 +74,11 @@ impl Writer {
                 w.raw(&id.0.to_le_bytes());
                 w.varint(granted.0);
             }),
+            Op::Raise(raise) => self.tagged(11, |w| {
+                w.int(raise.only_at.unwrap_or_default().0);
+                w.int(raise.archived.0);
+                w.varint(raise.unix_ms);
+            }),
             Op::AlarmList => self.byte(7),
             Op::Alarm(op) => self.tagged(0x60, |w| w.alarm(*op)),
             Op::LeaseCheckpoint(notes) => self.tagged(9, |w| w.list(notes, Writer::lease_note)),

@@ -159,7 +159,7 @@ fn history_markers_have_a_fixed_encoding() {
     let similar = decode_change(&entry(b"\x01")).map(|command| command.op);
     assert!(matches!(similar, Ok(Op::Member(MemberChange::Add { learners_max: 1, .. }))));
 
-    let removed = [MemberId(3), Marker::of_restore(Revision(7)).id(), forced.id()];
+    let removed = [MemberId(3), Marker::of_restore(Revision(7), false).id(), forced.id()];
     let history = History { restored: 0xffff_ff01_0000_0007, forced: 0xffff_ff02_0000_0009 };
     assert_eq!(
         crate::api::membership::Membership::decode(Vec::new(), removed.into()).history(),

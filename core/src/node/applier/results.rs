@@ -167,6 +167,13 @@ impl Node {
                 self.proposer.push(Op::Audit(own));
             }
         }
+        if matches!(command.op, Op::Raise(_)) {
+            self.proposer.find_owed_raise(*store);
+            // The last release cannot apply this entry, but can take a checkpoint that includes it.
+            self.checkpoints.wanted_entry = self.checkpoints.wanted_entry.max(at.index);
+            let (revision, before) = (applied.revision, self.applier.published().revision);
+            out.facts.extend((revision > before).then_some(Fact::Raised { revision, before }));
+        }
         alarm_applied(&command.op, at.index, out);
         // The CORRUPT alarm has refused to revoke an expired lease. This is tried again later.
         if let (Op::LeaseExpire { id, .. }, Err(Rejection::Corrupt)) =
@@ -288,6 +295,7 @@ impl Node {
     /// Adopts the state's rules (etcd's or Holdfast's): at a start, after a snapshot, and after the
     /// switch from etcd's log.
     pub(in crate::node) fn follow_rules(&mut self, view: &dyn View) {
+        self.proposer.find_owed_raise(view);
         self.raft.log_mut().switched = switched_at(view).unwrap_or_default();
         let at =
             if self.lacks_state() { self.raft.log().checkpoint().at } else { view.mark().applied };

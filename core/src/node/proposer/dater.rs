@@ -1,5 +1,5 @@
-//! Stamps each entry of commands with the leader's wall-clock time, for the archive. No other
-//! decision of the node depends on that clock.
+//! Stamps each entry of commands with the leader's wall-clock time, for the archive. Apart from
+//! the raise after a restore (`raiser.rs`), no decision of the node depends on that clock.
 //!
 //! Laws:
 //!  1. Only the leader stamps an entry, when it appends the entry. So the time lies between the

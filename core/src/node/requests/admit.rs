@@ -25,6 +25,9 @@ impl Node {
             return;
         }
         match ask {
+            Ask::Propose(op) if self.machine.skipped().is_named_by(&op) => {
+                self.requests.answer(id, Err(Rejection::Compacted));
+            }
             Ask::Propose(op @ Op::Member(_)) => {
                 self.members.admit_change(deadline, Command::new(id, identity, op));
             }

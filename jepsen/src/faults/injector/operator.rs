@@ -187,7 +187,7 @@ impl Injector<'_> {
             self.testbed.members[at].has_joined = false;
             let mut util = self.testbed.programs.present.util();
             output(
-                util.args(["snapshot", "restore"])
+                util.args(["snapshot", "restore", "--bump-revision=0"])
                     .arg(&backup.file)
                     .args(self.testbed.identity(at)),
             )?;

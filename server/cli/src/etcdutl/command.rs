@@ -100,6 +100,9 @@ pub struct Salvage {
     /// Also keeps the keys whose last readable value may be outdated or deleted. They are still listed
     #[arg(long)]
     pub keep_doubtful: bool,
+    /// Writes the snapshot even if the damage turns authentication off
+    #[arg(long)]
+    pub without_auth: bool,
 }
 
 /// `snapshot`
@@ -186,10 +189,10 @@ pub struct Restore {
     /// Has no effect: files are not mapped into memory
     #[arg(long, value_name = "BYTES", value_parser = |text: &str| go_notation::parse_uint(&size::expanded(text), 0))]
     pub initial_memory_map_size: Option<u64>,
-    /// Raises the newest revision, so that watchers notice the restore. Needs --mark-compacted. From an archive, it is always
-    /// raised, if not by this
-    #[arg(long, default_value_t = 0, value_name = "NUMBER")]
-    pub bump_revision: u64,
+    /// Adds this number to the revision, and needs --mark-compacted; 0 keeps the revision [default: the cluster goes on above
+    /// every revision that clients may have seen]
+    #[arg(long, value_name = "NUMBER")]
+    pub bump_revision: Option<u64>,
     /// Compacts the store at the raised revision
     #[arg(long)]
     pub mark_compacted: bool,

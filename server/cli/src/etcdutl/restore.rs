@@ -64,10 +64,13 @@ pub(super) fn target(revision: Option<i64>, time: Option<&str>) -> Result<Target
 
 fn bump_revision(flags: &Restore) -> Result<Option<u64>, Failure> {
     match (flags.bump_revision, flags.mark_compacted) {
-        (0, false) => Ok(None),
-        (0, true) => Err(Failure::of_line("--mark-compacted disallowed if --bump-revision is 0")),
-        (_, false) => Err(Failure::of_line("--mark-compacted required if --bump-revision > 0")),
-        (bump, true) => Ok(Some(bump)),
+        (None | Some(0), true) => {
+            Err(Failure::of_line("--mark-compacted disallowed if --bump-revision is 0"))
+        }
+        (Some(1..), false) => {
+            Err(Failure::of_line("--mark-compacted required if --bump-revision > 0"))
+        }
+        (bump, _) => Ok(bump),
     }
 }
 
@@ -95,12 +98,9 @@ pub(super) fn report(order: &Order<'_>, restored: &Restored) -> String {
         restored.records
     );
     if let Some(timeline) = restored.timeline {
-        text += &format!(
-            "from timeline {}, with revisions raised by {}\n",
-            timeline.0, restored.raised
-        );
+        text += &format!("from timeline {}\n", timeline.0);
     }
-    let revision = restored.revision.0.saturating_sub_unsigned(restored.raised);
+    let revision = restored.revision.0.saturating_sub_unsigned(order.bump_revision.unwrap_or(0));
     let when = match restored.time {
         Some(time) => format!(" at {time}"),
         None => "; the source does not record the time".to_owned(),
@@ -108,6 +108,12 @@ pub(super) fn report(order: &Order<'_>, restored: &Restored) -> String {
     text += &format!("the state is that of revision {revision}{when}\n");
     if restored.is_next_undated {
         text += UNDATED;
+    }
+    if let Some(Revision(first)) = restored.raised_to {
+        text += &format!(
+            "the cluster will go on at revision {first} or above, so that no client sees a revision twice; \
+             if your clients need smaller revisions, restore with --bump-revision\n"
+        );
     }
     for member in &restored.members {
         let urls = member.peer_urls.join(",");

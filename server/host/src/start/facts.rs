@@ -64,6 +64,11 @@ pub(super) fn log(own: Own, fact: &Fact) {
         Fact::HashAsked { .. } | Fact::HashTold { .. } | Fact::Compacted { .. } => {
             debug!("{fact}");
         }
+        Fact::Raised { revision, before } => info!(
+            from = before.0,
+            to = revision.0,
+            "raised the revision, so that no client sees one of the earlier history again"
+        ),
         Fact::ServesAgain => info!("{fact}"),
         Fact::Yields { to } => {
             warn!(to = format!("{:x}", to.0), "this leader is unfit, so it hands over")

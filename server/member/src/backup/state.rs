@@ -7,6 +7,7 @@ use std::ops::ControlFlow;
 
 use holdfast_core::api::response::AlarmKind;
 use holdfast_core::machine;
+use holdfast_core::mvcc::skipped::Skipped;
 use holdfast_core::store::{Table, View};
 use holdfast_core::takeover::Rules;
 use holdfast_etcdfile::{
@@ -45,6 +46,7 @@ pub fn of(view: &dyn View) -> State {
         storage_version: None,
         scheduled_compaction: compacted,
         finished_compaction: compacted,
+        skipped: Skipped::load(view).0.iter().map(|range| range.start.0..range.end.0).collect(),
         cluster_version: None,
         downgrade: None,
         members: membership.members.values().map(member).collect(),

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use holdfast_core::api::membership::{Advertised, Started, Version};
+use holdfast_core::api::request::Raise;
 use holdfast_core::api::response::Member;
 use holdfast_core::id::{ClusterId, Incarnation, MemberId, Position};
 use holdfast_core::limits::Limits;
@@ -21,6 +22,7 @@ use holdfast_storage::wal::{RecoveredLog, RecoveryNote, Wal, WalIdentity, WalOpt
 
 mod copy;
 mod damaged;
+pub mod known_members;
 pub(crate) mod old_copy;
 
 use copy::CopyFlags;
@@ -42,6 +44,8 @@ pub struct BootConfig {
     pub engine: EngineOptions,
     /// `--force-new-cluster`: this member removes all others.
     pub force_new: bool,
+    /// The raise of the revision, if a forced start needs one.
+    pub raise: Raise,
     /// `--accept-copy`.
     pub accepted_copy: Option<u32>,
     pub archives: bool,
@@ -93,6 +97,17 @@ pub fn boot(disk: Arc<dyn Disk>, config: &BootConfig, now: Instant) -> Result<Bo
     wal.keep_birth(&*disk, engine.birth())?;
     let (checkpoint, _) = engine.checkpoint();
     let kept = wal.kept(checkpoint.at.index);
+    // Only the sole voter with its whole log knows every revision that clients can have seen.
+    let may_lack_writes = || {
+        let is_loss = |note: &RecoveryNote| matches!(note, RecoveryNote::GivenUp { .. });
+        let stored = machine::membership(&engine.snapshot());
+        let known = known_members::with_log(stored, &*disk, engine.birth(), &recovered.entries);
+        !known.voters().map(|voter| voter.id).eq([config.member])
+            || recovered.notes.iter().any(is_loss)
+            || copy.is_some()
+            || old_copy::is_marked(&*disk).unwrap_or(true)
+    };
+    let raise = (config.force_new && may_lack_writes()).then_some(config.raise);
     let boot = Boot {
         checkpoint,
         hard_state: recovered.hard_state,
@@ -114,7 +129,7 @@ pub fn boot(disk: Arc<dyn Disk>, config: &BootConfig, now: Instant) -> Result<Bo
     engine.publish();
     let log_began_late = engine.log_restart() != Position::default();
     let lost_membership = engine.lacks_state().then(|| KnownPeers::recall(&*disk, engine.birth()));
-    let found = Recovered { boot, losses, kept, log_began_late, lost_membership };
+    let found = Recovered { boot, losses, kept, log_began_late, lost_membership, raise };
     let node = Node::start(node, found, &engine, now)?;
     let (member, incarnation, mut notes) = (config.member, config.incarnation, recovered.notes);
     notes.retain(|note| copy.is_none() || !matches!(note, RecoveryNote::Copy { .. }));

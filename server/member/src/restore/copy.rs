@@ -10,6 +10,7 @@ use holdfast_core::machine::import::Import;
 use holdfast_core::machine::{self};
 use holdfast_core::mvcc::Budget;
 use holdfast_core::mvcc::kept::Kept;
+use holdfast_core::mvcc::skipped::Skipped;
 use holdfast_core::store::{Store, View};
 
 use super::{NewState, Progress, REPORT_EACH, dump, fault_of, text};
@@ -24,6 +25,7 @@ pub fn import(
     let mark = from.mark();
     let (newest, compacted) = new_state.revisions(mark.revision.0, mark.compacted.0)?;
     let mut import = Import::new(store, new_state.at, new_state.members, compacted);
+    import.skipped(store, Skipped::load(from));
     let mut kept =
         Kept::new(mark.compacted, mark.compacted, mark.revision).with_deletions().with_bump(from);
     let (mut count, mut failed) = (0, None);

@@ -12,6 +12,7 @@ use holdfast_bolt::ReadAt;
 use holdfast_core::api::auth::{AuthState, Permission, PermissionType, Role, Secret, User};
 use holdfast_core::id::{LeaseId, MemberId, RevSub, Revision};
 use holdfast_core::machine::import::Import;
+use holdfast_core::mvcc::skipped::Skipped;
 use holdfast_core::store::Store;
 use holdfast_etcdfile::{Database, State, database_bytes};
 
@@ -30,6 +31,10 @@ pub fn import<S: ReadAt>(
     let compacted = state.scheduled_compaction.max(state.finished_compaction).unwrap_or(-1);
     let (newest, compacted) = new_state.revisions(newest, compacted)?;
     let mut import = Import::new(store, new_state.at, new_state.members, compacted);
+    // A range that reaches beyond the data would refuse revisions that are still to come.
+    let skipped = state.skipped.iter().filter(|range| range.end <= newest.0);
+    let skipped = skipped.map(|range| Revision(range.start)..Revision(range.end));
+    import.skipped(store, Skipped(skipped.collect()));
     let mut records = database.records(0).map_err(text)?;
     let (mut count, mut bytes) = (0, 0);
     let total = database_bytes(database.reader().file_bytes());

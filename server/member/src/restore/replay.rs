@@ -24,6 +24,7 @@ use holdfast_core::entry::{EntryKind, codec};
 use holdfast_core::id::{Index, LeaseId, Position, Revision};
 use holdfast_core::limits::Limits;
 use holdfast_core::machine;
+use holdfast_core::mvcc::skipped::Skipped;
 use holdfast_core::store::Store;
 use holdfast_etcdfile::State;
 
@@ -74,6 +75,11 @@ impl Logs<'_> {
         {
             return Err(ReplayError::EndsEarly { reached, wanted });
         }
+        if let Until::Revision(wanted) = until
+            && Skipped::load(applier.store()).first_after(wanted).is_some()
+        {
+            return Err(ReplayError::Skipped { wanted });
+        }
         applier.clear_alarms()?;
         applier.end()?;
         Ok((replay.last, replay.time.unwrap_or(base.time), replay.forked_after))
@@ -84,6 +90,8 @@ impl Logs<'_> {
 pub enum ReplayError {
     /// The log ends before the wanted revision. The names of the log objects do not always show that.
     EndsEarly { reached: Revision, wanted: Revision },
+    /// The cluster has skipped the wanted revision after a forced start.
+    Skipped { wanted: Revision },
     /// A log object is damaged, there is a gap, or the disk has failed.
     Other(String),
 }
@@ -99,6 +107,9 @@ impl fmt::Display for ReplayError {
         match self {
             ReplayError::EndsEarly { reached, wanted } => {
                 write!(f, "the log ends with revision {}, before {}", reached.0, wanted.0)
+            }
+            ReplayError::Skipped { wanted } => {
+                write!(f, "a forced start has skipped revision {}", wanted.0)
             }
             ReplayError::Other(why) => f.write_str(why),
         }

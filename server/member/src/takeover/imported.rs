@@ -53,7 +53,9 @@ impl Imported {
         disk: Arc<dyn Disk>,
     ) -> Result<Imported, String> {
         let database = Database::open(file).map_err(|error| error.to_string())?;
-        let content = database.state().map_err(|error| error.to_string())?;
+        let mut content = database.state().map_err(|error| error.to_string())?;
+        // The etcds serve these revisions, and this member must answer as they do.
+        content.skipped.clear();
         let (meta, members) = described(message, &content)?;
         let new = NewState {
             at: meta.at,

@@ -61,7 +61,8 @@ restore:
   upload: false
   # The path of such a file in the pods, on archive.claim or on one of extraVolumes.
   snapshot: ""
-  # Raises the revision, so that watchers notice the restore. Kubernetes needs that: take 1000000000.
+  # With 0, the cluster goes on above every revision that clients may have seen. Any other number is added to the
+  # restored revision instead, for clients that need small revisions.
   bumpRevision: 0
   # The URL of an archive. The remaining values concern only an archive.
   from: ""

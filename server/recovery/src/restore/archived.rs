@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use holdfast_archive::catalog::Catalog;
 use holdfast_archive::inventory::dates::Located;
-use holdfast_archive::inventory::{Inventory, Object, Plan, Stretch, Target};
+use holdfast_archive::inventory::{Object, Plan, Stretch, Target};
 use holdfast_archive::log_object::LogObject;
 use holdfast_archive::name::{Content, Timeline};
 use holdfast_archive::time::Time;
@@ -138,32 +138,12 @@ impl Archived {
         located.map_err(|why| format!("the archive cannot restore that: {why}"))
     }
 
-    /// The number that is added to the restored revision, so that the result is above all revisions
-    /// that clients can have seen. All members of a new cluster compute the same number, even if
-    /// the archive grows meanwhile.
-    pub fn raise(&self, restored: Revision) -> u64 {
-        let lost = self.catalog.newest_revision().0 - restored.0;
-        // The archive may lack the last revisions. So the raised revision exceeds the archive's
-        // newest one by at least half of `REVISIONS_TO_SPARE`.
-        let lost = u64::try_from(lost).unwrap_or(0) + REVISIONS_TO_SPARE / 2;
-        (lost / REVISIONS_TO_SPARE + 1) * REVISIONS_TO_SPARE
-    }
-
-    /// Checks that all members of a new cluster restore the same state, and compute the same
-    /// [`Archived::raise`].
+    /// Checks that all members of a new cluster restore the same state.
     ///
     /// # Errors
     /// There is no snapshot before the wanted revision. The snapshot of that revision may have later
     /// changes of leases, and another member may have found an earlier snapshot.
-    ///
-    /// Or the archive has a newer timeline. Members that were restored before it existed have raised
-    /// the revision by another number.
-    pub fn check_alike(
-        &self,
-        plan: &Plan,
-        target: Target,
-        bump_revision: Option<u64>,
-    ) -> Result<(), String> {
+    pub fn check_alike(plan: &Plan, target: Target) -> Result<(), String> {
         if let Target::Revision(revision) = target
             && plan.base.name.end().revision >= revision
         {
@@ -175,22 +155,7 @@ impl Archived {
                 revision + 1
             ));
         }
-        let is_newer = |(timeline, inventory): (Timeline, &Inventory)| {
-            timeline > plan.base.name.timeline && inventory.last().is_some()
-        };
-        let newer = self.catalog.timelines().find(|one| is_newer(*one));
-        let Some((newer, _)) = newer.filter(|_| bump_revision.is_none()) else { return Ok(()) };
-        let revision = match target {
-            Target::Revision(revision) => revision,
-            _ => plan.logs.last().unwrap_or(&plan.base).name.end().revision,
-        };
-        Err(format!(
-            "the archive also has timeline {}, so the members might raise the revision by different numbers: add \
-             --bump-revision {} --mark-compacted for each member. If some of them run already, use the number that \
-             their restore has printed",
-            newer.0,
-            self.raise(revision)
-        ))
+        Ok(())
     }
 
     /// Restores the state of a snapshot into a new folder.
@@ -315,9 +280,6 @@ fn event_loop() -> Result<Runtime, String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.map_err(|error| format!("cannot start an event loop: {error}"))
 }
-
-/// The number that etcd's documentation recommends to users of Kubernetes for `--bump-revision`.
-const REVISIONS_TO_SPARE: u64 = 1_000_000_000;
 
 /// A restored state. No member starts from it: its data is copied or compared.
 pub struct RestoredState {

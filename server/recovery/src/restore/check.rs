@@ -176,6 +176,7 @@ impl Start {
             wal: WalOptions::default(),
             engine: engine_options(),
             force_new: false,
+            raise: Default::default(),
             accepted_copy: None,
             archives: false,
             advertised: None,

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use holdfast_archive::name::Timeline;
 use holdfast_archive::time::Time;
+use holdfast_core::id::Revision;
 use holdfast_member::restore::{
     NewState, Progress, bump_revision, check, copy, database, import_snapshot,
 };
@@ -29,21 +30,22 @@ pub(super) struct Importer<'a> {
 pub(super) struct Imported {
     pub records: u64,
     pub timeline: Option<Timeline>,
-    pub raised: u64,
+    /// The highest revision of the archive, or 0.
+    pub archived: Revision,
     pub time: Option<Time>,
     pub is_next_undated: bool,
 }
 
 impl Imported {
-    pub fn new(records: u64, new_state: &NewState<'_>) -> Imported {
-        Imported { records, raised: new_state.bump.unwrap_or(0), ..Imported::default() }
+    fn new(records: u64) -> Imported {
+        Imported { records, ..Imported::default() }
     }
 }
 
 impl Importer<'_> {
     pub(super) fn snapshot(self, file: &File) -> Result<Imported, String> {
         let records = import_snapshot(file, &self.new_state, self.store, self.progress)?;
-        Ok(Imported::new(records, &self.new_state))
+        Ok(Imported::new(records))
     }
 
     /// Imports a snapshot while another thread verifies its checksum. A wrong checksum explains any
@@ -69,11 +71,11 @@ impl Importer<'_> {
         Replay { config, at: new_state.at, fate: MembersAfter::New }.run(etcd, store)?;
         bump_revision(&new_state, store)?;
         etcd.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
-        Ok(Imported::new(records, &new_state))
+        Ok(Imported::new(records))
     }
 
     pub(super) fn holdfast(self, stopped: &Stopped) -> Result<Imported, String> {
         let records = copy::import(&stopped.state, &self.new_state, self.store, self.progress)?;
-        Ok(Imported { time: stopped.time, ..Imported::new(records, &self.new_state) })
+        Ok(Imported { time: stopped.time, ..Imported::new(records) })
     }
 }

@@ -2,13 +2,12 @@
 //!
 //! Worked example: revision 700 of an archive is wanted. The snapshot of revision 500 is restored
 //! into a temporary folder, and the log is applied to it up to revision 700. That state is copied
-//! into the new member's store, and its revision is raised by a billion.
+//! into the new member's store.
 
 use std::fs;
 
 use holdfast_archive::inventory::{Plan, Target};
 use holdfast_archive::name::Timeline;
-use holdfast_core::store::View;
 use holdfast_member::restore::copy;
 use holdfast_member::restore::replay::{ReplayError, Until};
 
@@ -38,7 +37,7 @@ impl ArchiveMoment {
         let plan = archived.plan(target, timeline)?;
         if order.config.initial_cluster.len() > 1 {
             require_revision(target, &plan)?;
-            archived.check_alike(&plan, target, order.bump_revision)?;
+            Archived::check_alike(&plan, target)?;
         }
         let (plan, until, is_next_undated) = match target {
             Target::Newest => (plan, Until::End, false),
@@ -79,15 +78,15 @@ impl Importer<'_> {
         moment: &ArchiveMoment,
         directory: &DataDir,
     ) -> Result<Imported, String> {
-        let Importer { config, mut new_state, store, progress } = self;
+        let Importer { config, new_state, store, progress } = self;
         let ArchiveMoment { ref archived, ref plan, until, is_next_undated, is_strict } = *moment;
         let folder = directory.holdfast().join("past");
         let mut restored = archived.restore(&plan.base, &folder, progress)?;
         let replayed =
             restored.replay(archived, plan, (until, is_strict), (&config.limits, progress));
         let (_, time, forked_after) = replayed.map_err(|error| match error {
-            ReplayError::EndsEarly { .. } => archived.refusal(&error.to_string()),
             ReplayError::Other(why) => why,
+            absent => archived.refusal(&absent.to_string()),
         })?;
         if let Some(revision) = forked_after.map(|revision| revision.0) {
             eprintln!(
@@ -96,21 +95,12 @@ impl Importer<'_> {
                  --to-revision {revision}."
             );
         }
-        let (revision, newest) =
-            (restored.store.mark().revision, archived.catalog.newest_revision().0);
-        let enough = archived.raise(revision);
-        if revision.0.saturating_add_unsigned(*new_state.bump.get_or_insert(enough)) < newest {
-            eprintln!(
-                "Warning: clients have seen revisions up to {newest}, and the result stays below that. \
-                 Unless this member completes a cluster that was restored with the same flags, \
-                 restore all members with --bump-revision {enough}."
-            );
-        }
         let records = copy::import(&restored.store, &new_state, store, progress)?;
         drop(restored);
         fs::remove_dir_all(&folder)
             .map_err(|error| format!("cannot remove {}: {error}", folder.display()))?;
         let (timeline, time) = (Some(plan.base.name.timeline), Some(time));
-        Ok(Imported { timeline, time, is_next_undated, ..Imported::new(records, &new_state) })
+        let archived = archived.catalog.newest_revision();
+        Ok(Imported { records, timeline, archived, time, is_next_undated })
     }
 }

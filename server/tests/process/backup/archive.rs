@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use holdfast_archive::time::Time;
 use serde_json::Value;
 
+use super::revisions::revision;
 use crate::rig::{Server, ctl, has_all, http_get, run, scratch, util};
 
 mod mistakes;
@@ -22,7 +23,7 @@ fn keys(server: &Server, flags: &[&str]) -> Value {
     answer["kvs"].take()
 }
 
-fn await_revision(from: &[&str], revision: u32) {
+fn await_revision(from: &[&str], revision: i64) {
     let (start, wanted) = (Instant::now(), format!(" to {revision}, from "));
     loop {
         let (_, listed) = run("util", &[&["snapshot", "list"], from].concat());
@@ -75,7 +76,7 @@ async fn every_revision_can_be_restored() {
         assert_eq!(keys(&new, &[]), keys(&server, &["--rev", revision]), "at revision {revision}");
         assert_eq!(ctl(&new, &["lease", "list"]), leases);
         let (_, old) =
-            run("ctl", &["--endpoints", &new.layout.client_url(0), "get", "a", "--rev=6"]);
+            run("ctl", &["--endpoints", &new.layout.client_url(0), "get", "a", "--rev=7"]);
         assert!(old.contains("has been compacted"), "clients start over: {old}");
     }
     let newest = restored("archive-newest", &from, &[]).await;
@@ -168,35 +169,32 @@ async fn a_restored_cluster_goes_on_with_its_archive() {
     util(&restore.iter().copied().chain(flags).collect::<Vec<_>>());
     server.restart().await;
     server.says("writes another timeline of the archive").await;
-    await_revision(&["--from", &url], 1_000_000_002);
+    let first = revision(&server);
+    await_revision(&["--from", &url], first);
     ctl(&server, &["put", "a", "4"]);
-    await_revision(&["--from", &url], 1_000_000_003);
+    await_revision(&["--from", &url], first + 1);
 
     let listed = util(&["snapshot", "list", "--from", &url]);
-    has_all(&listed, &["timeline 1:\nrevisions 1 to 4, ", "timeline 2:\nrevisions 1000000002 to "]);
+    has_all(
+        &listed,
+        &["timeline 1:\nrevisions 1 to 4, ", &format!("timeline 2:\nrevisions {first} to ")],
+    );
     for (moment, value) in [
         (&["--to-revision", "3"], "2"),
-        (&["--to-revision", "1000000002"], "1"),
-        (&["--to-revision", "1000000003"], "4"),
+        (&["--to-revision", &first.to_string()], "1"),
+        (&["--to-revision", &(first + 1).to_string()], "4"),
         (&["--timeline", "1"], "3"),
     ] {
         let new = restored("archive-either", &["--from", &url], moment).await;
         assert_eq!(ctl(&new, &["get", "a"]), format!("a\n{value}\n"), "with {moment:?}");
-    }
-    let cluster = "a=http://127.0.0.1:1,b=http://127.0.0.1:2";
-    let members = ["--name", "a", "--initial-cluster", cluster];
-    let members = [&members[..], &["--initial-advertise-peer-urls", "http://127.0.0.1:1"]].concat();
-    let (succeeded, refused) = run("util", &[&restore[..], &members].concat());
-    assert!(!succeeded && refused.contains("--bump-revision 2000000000"), "{refused}");
-    for (bump, warns) in [("1000000000", true), ("2000000000", false)] {
-        let into = place.path().join(bump).to_string_lossy().into_owned();
-        let from = ["snapshot", "restore", "--from", &url, "--to-revision=2", "--mark-compacted"];
-        let text = util(&[&from[..], &["--bump-revision", bump, "--data-dir", &into]].concat());
-        assert_eq!(text.contains("revisions up to 1000000003"), warns, "{text}");
+        assert!(revision(&new) > first + 1, "with {moment:?}");
     }
     let work = place.path().to_string_lossy();
     let proof = util(&["snapshot", "verify", "--all", "--from", &url, "--work-dir", &work]);
-    has_all(&proof, &["timeline 1:", "whole, up to revision 4\n", "up to revision 1000000003\n"]);
+    has_all(
+        &proof,
+        &["timeline 1:", "whole, up to revision 4\n", &format!("up to revision {}\n", first + 1)],
+    );
 }
 
 /// The secret key of this test. The member takes the public key from it.

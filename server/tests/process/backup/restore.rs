@@ -69,7 +69,7 @@ async fn a_restored_member_goes_on_where_the_snapshot_was_made() {
     let told: Value = serde_json::from_str(&told).expect("it is JSON");
     assert_eq!(told["hash"], hash(&server, &[]));
 
-    let (mut new, text) = restored("restore-target", &file, &[]);
+    let (mut new, text) = restored("restore-target", &file, &["--bump-revision=0"]);
     assert!(text.contains("revision 7, ") && text.contains("added member "), "{text}");
     assert!(text.contains("\trestored snapshot\t"), "{text}");
     let text = util(&["defrag", "--data-dir", &new.layout.data_dir(0).to_string_lossy()]);
@@ -190,7 +190,7 @@ async fn three_restored_members_form_a_cluster() {
 async fn snapshots_of_all_versions_are_restored() {
     let place = Server::prepare("restore-dump", &[]);
     let file = unpacked(&place, "server/tests/fixtures/dump1.db.gz");
-    let (mut new, _) = restored("restore-dump-1", &file, &[]);
+    let (mut new, _) = restored("restore-dump-1", &file, &["--bump-revision=0"]);
     new.launch();
     new.says("ready to serve").await;
     let user = ["--user", "root:secret"];

@@ -15,6 +15,7 @@ use crate::proto::{etcdserverpb as pb, health as hpb, v3electionpb as epb};
 use crate::rig::{Cluster, get, has_all, http_get, put, run};
 use crate::telemetry::metrics;
 
+mod forced;
 mod histories;
 mod late_volumes;
 mod mistakes;

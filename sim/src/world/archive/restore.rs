@@ -77,7 +77,8 @@ impl SimArchive {
             }
         }
         let (first, last) = (stretch.first.revision.0, stretch.last.revision.0);
-        Target::Revision(Revision(first + rng.below((last - first + 1) as u64) as i64))
+        let drawn = Revision(first + rng.below((last - first + 1) as u64) as i64);
+        Target::Revision(cx.model().skipped_to(drawn).unwrap_or(drawn))
     }
 
     fn check_restore(

@@ -49,7 +49,8 @@ impl World {
         faults.retain(|fault| fault.kind != FaultKind::FinalPowerCut);
         let mut world = World::of(self.options.clone(), swarm, faults);
         let (members, at) = (world.cx.genesis.clone(), Position::new(1, 1));
-        let mut granted = BTreeMap::new();
+        // The other restores are those with `--bump-revision 0`.
+        let (mut granted, raises) = (BTreeMap::new(), rng.chance(70));
         for member in 0..members.len() {
             let slot = &mut world.cluster[member];
             // The seed is the same as in the first run, but the new members need other random numbers.
@@ -73,6 +74,9 @@ impl World {
             machine::lease_rows(&store, &mut |row| {
                 granted.insert(row.id.0, row.granted);
             });
+            if raises {
+                machine::raise::owe(&mut store, self.cx.model().revision());
+            }
             let voters = members.iter().map(|member| member.id).collect();
             let meta = SnapshotMeta { at, voters, learners: Vec::new() };
             store.finish(meta).expect("the disk works");

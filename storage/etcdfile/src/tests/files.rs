@@ -51,6 +51,7 @@ fn expected(version: &str, found: &State) -> State {
     };
     let root = User { password: found.users[1].password.clone(), ..user("root", "root", false) };
     State {
+        skipped: Vec::new(),
         consistent_index: found.consistent_index,
         term: if version == "3.4" { 0 } else { 2 },
         conf_state: (version != "3.4")

@@ -43,7 +43,7 @@ pub struct Flags {
     /// Waits for such a file from `pod upload`
     #[arg(long, group = "source", conflicts_with_all = OF_ARCHIVES)]
     upload: bool,
-    /// Raises the revision by this number, and marks all earlier ones as compacted
+    /// Raises the revision by this number, and marks all earlier ones as compacted; 0 keeps the revision
     #[arg(long, value_name = "NUMBER")]
     bump_revision: Option<u64>,
     /// The file with the secret key, if the archive is encrypted

@@ -123,15 +123,18 @@ async fn examine(url: &MemberUrl, network: &PeerNetwork<'_, impl Runtime>) -> Op
     if names_founders(OPTIONAL_PATIENCE).await {
         return Some(Found::Holdfast);
     }
-    let page = get(url, "/version", network, PATIENCE).await?;
+    let page = get(url.as_str(), "/version", network, PATIENCE).await?;
     let versions: Value = serde_json::from_slice(page.body()).ok()?;
     if Release::parse(versions["etcdserver"].as_str()?)? >= Release::OLDEST {
-        let members = listed(url, network).await?.members;
+        let members = listed(url.as_str(), network).await?.members;
         let awaits_voter = members.iter().any(|it| !it.is_learner && it.client_urls.is_empty());
         // This HTTP request makes the peer read linearizably. Afterwards its list has every member
         // that was added.
         let patience = if awaits_voter { OPTIONAL_PATIENCE * 2 } else { PATIENCE };
-        match get(url, "/downgrade/enabled", network, patience).await.map(|page| page.status()) {
+        match get(url.as_str(), "/downgrade/enabled", network, patience)
+            .await
+            .map(|page| page.status())
+        {
             Some(status) if status.is_success() => {}
             status if awaits_voter && status.is_none_or(|it| it.is_server_error()) => {
                 // The cluster may lack its majority. Or the peer runs Holdfast, and is only slow.
@@ -142,10 +145,14 @@ async fn examine(url: &MemberUrl, network: &PeerNetwork<'_, impl Runtime>) -> Op
             _ => return None,
         }
     }
-    Some(Found::Mixed(listed(url, network).await?, versions))
+    Some(Found::Mixed(listed(url.as_str(), network).await?, versions))
 }
 
-async fn listed(url: &MemberUrl, network: &PeerNetwork<'_, impl Runtime>) -> Option<MemberList> {
+/// The members that a peer lists over etcd's protocol.
+pub(in crate::start) async fn listed(
+    url: &str,
+    network: &PeerNetwork<'_, impl Runtime>,
+) -> Option<MemberList> {
     let page = get(url, "/members", network, PATIENCE).await?;
     let (cluster, members) =
         (ClusterId(hex(page.headers(), CLUSTER_ID)?), members::parse(page.body()).ok()?);
@@ -153,12 +160,12 @@ async fn listed(url: &MemberUrl, network: &PeerNetwork<'_, impl Runtime>) -> Opt
 }
 
 async fn get(
-    url: &MemberUrl,
+    url: &str,
     path: &str,
     network: &PeerNetwork<'_, impl Runtime>,
     patience: Duration,
 ) -> Option<Response<Bytes>> {
-    let stream = network.dial(url.as_str(), PATIENCE).await.ok()?;
+    let stream = network.dial(url, PATIENCE).await.ok()?;
     let request = Request::get(path).header("host", "localhost").body(whole("")).ok()?;
     network.within(patience, fetch(Box::new(stream), request, PAGE_BYTES_MAX)).await?
 }

@@ -45,7 +45,7 @@ pub(crate) fn lift(disk: &dyn Disk) -> io::Result<()> {
     Ok(())
 }
 
-fn is_marked(disk: &dyn Disk) -> io::Result<bool> {
+pub(super) fn is_marked(disk: &dyn Disk) -> io::Result<bool> {
     let file = file();
     Ok(disk.list(file.folder())?.iter().any(|(name, _)| *name == file))
 }

@@ -1,0 +1,47 @@
+//! Proposes the raise of the revision that a restored state owes ([`crate::machine::raise`]).
+//!
+//! Law: each leader of such a state appends the raise before any command of a client, and before
+//! the entry with which a member becomes ready. So no client sees the state without the raise.
+//!
+//! Worked example: n1 appends the raise in t2 and fails. n2 has not applied that entry, and appends
+//! another raise in t3. Only the first of them that is committed has an effect.
+
+use super::Proposer;
+use crate::api::request::{Op, Raise};
+use crate::api::status::Role;
+use crate::entry::codec;
+use crate::id::Term;
+use crate::machine::raise;
+use crate::raft::Raft;
+use crate::store::View;
+
+#[derive(Debug, Default)]
+pub(super) struct Raiser {
+    owed: Option<Raise>,
+    /// The last term in which this member has appended the raise.
+    appended_in: Term,
+}
+
+impl Proposer {
+    /// Call this at a start, after a snapshot, and after a raise was applied.
+    pub fn find_owed_raise(&mut self, view: &dyn View) {
+        self.raiser.owed = raise::owed(view);
+    }
+
+    pub fn owes_raise(&self) -> bool {
+        self.raiser.owed.is_some()
+    }
+
+    /// Call this before a leader appends commands. If Raft drops the raise, it drops these, too.
+    pub(super) fn raise_first(&mut self, raft: &mut Raft) {
+        let Some(owed) = self.raiser.owed else { return };
+        if raft.role() != Role::Leader || self.raiser.appended_in == raft.term() {
+            return;
+        }
+        let raise = Raise { unix_ms: self.dater.time(raft).unwrap_or(0), ..owed };
+        let entry = codec::encode_entry(&[self.own(Op::Raise(raise))]);
+        if raft.propose(self.dater.dated(&entry, raft)) {
+            self.raiser.appended_in = raft.term();
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! Tests that a restored cluster gives out no revision a second time.
+
+use std::fs;
+
+use serde_json::Value;
+
+use crate::rig::{Server, ctl, has_all, run, util};
+
+pub(super) fn revision(server: &Server) -> i64 {
+    let answer: Value =
+        serde_json::from_str(&ctl(server, &["get", "x", "-w", "json"])).expect("is JSON");
+    answer["header"]["revision"].as_i64().expect("is a number")
+}
+
+fn save(server: &Server, name: &str) -> String {
+    let file = server.layout.dir.join(name).to_string_lossy().into_owned();
+    ctl(server, &["snapshot", "save", &file]);
+    file
+}
+
+/// Replaces the member's data by a snapshot, and returns the output of the restore.
+async fn roll_back(server: &mut Server, snapshot: &str, flags: &[&str]) -> String {
+    server.kill();
+    let data_dir = server.layout.data_dir(0);
+    fs::remove_dir_all(&data_dir).expect("it is ours");
+    let restore = ["snapshot", "restore", snapshot, "--data-dir", &data_dir.to_string_lossy()];
+    let said = util(&[&restore[..], flags].concat());
+    server.restart().await;
+    said
+}
+
+/// Checks that the history ends at revision 3 and goes on at `first`.
+fn assert_skips(server: &Server, first: i64) {
+    let endpoint = format!("--endpoints=127.0.0.1:{}", server.layout.ports[0].0);
+    for (revision, value) in [(2, "1"), (3, "2"), (first, "2")] {
+        assert_eq!(
+            ctl(server, &["get", "a", &format!("--rev={revision}")]),
+            format!("a\n{value}\n")
+        );
+    }
+    for skipped in [4, first - 1] {
+        let (at, number) = (format!("--rev={skipped}"), skipped.to_string());
+        for call in [
+            &["get", "a", &at][..],
+            &["endpoint", "hashkv", &at],
+            &["compaction", "--physical", &number],
+        ] {
+            let (is_done, said) = run("ctl", &[call, &[&endpoint]].concat());
+            assert!(!is_done && said.contains("has been compacted"), "{call:?}: {said}");
+        }
+        let (_, said) = run("ctl", &["watch", "a", &at, "-w", "json", &endpoint]);
+        has_all(&said, &[&format!(r#""CompactRevision":{first},"#)]);
+    }
+}
+
+#[tokio::test]
+async fn each_restore_begins_above_all_earlier_histories_and_keeps_the_old_revisions() {
+    let mut server = Server::start("raise", &[]).await;
+    for value in ["1", "2"] {
+        ctl(&server, &["put", "a", value]);
+    }
+    let old = save(&server, "old.db");
+    ctl(&server, &["put", "a", "lost"]);
+    let said = roll_back(&mut server, &old, &[]).await;
+    has_all(&said, &["the cluster will go on at revision ", "--bump-revision"]);
+    let first = revision(&server);
+    assert!((1_000_000_000..10_i64.pow(14)).contains(&first), "{first}");
+    assert_skips(&server, first);
+    server.kill();
+    server.restart().await;
+    assert_eq!(revision(&server), first, "a restart raises nothing");
+
+    // No key has the newest revision of this snapshot.
+    let idle = save(&server, "idle.db");
+    has_all(
+        &util(&["snapshot", "status", &idle, "-w", "fields"]),
+        &[&format!(r#""Revision" : {first}"#)],
+    );
+    roll_back(&mut server, &idle, &["--bump-revision=0"]).await;
+    assert_eq!(revision(&server), first);
+    assert_skips(&server, first);
+
+    let mut seen = first;
+    for snapshot in [&idle, &idle, &old] {
+        roll_back(&mut server, snapshot, &[]).await;
+        assert!(revision(&server) > seen, "{snapshot}");
+        ctl(&server, &["put", "a", "lost"]);
+        seen = revision(&server);
+    }
+}

@@ -1,0 +1,80 @@
+//! Tests of `--force-new-cluster` where the operator should have left it out, and of the revisions
+//! after it.
+
+use std::fs;
+
+use pb::KvClient;
+
+use crate::proto::etcdserverpb as pb;
+use crate::rig::{Cluster, get, has_all};
+
+const FORCE: &[&str] = &["--force-new-cluster"];
+const ALL: &[usize] = &[0, 1, 2];
+
+impl Cluster {
+    async fn revision(&self, at: usize) -> i64 {
+        let answer = KvClient::new(self.channel(at).await).range(get("x")).await;
+        answer.expect("it answers").into_inner().header.expect("it has a header").revision
+    }
+
+    /// Three members that all have served.
+    async fn of_three(name: &str) -> Cluster {
+        let cluster = Cluster::begin(name, 3, 3);
+        for at in 0..3 {
+            cluster.put(at, "first").await;
+        }
+        cluster
+    }
+}
+
+#[tokio::test]
+async fn a_forgotten_flag_does_not_split_a_cluster_that_works() {
+    let mut cluster = Cluster::of_three("forced-forgotten").await;
+    cluster.kill(0);
+    cluster.put(1, "meanwhile").await;
+    cluster.start_in(0, ALL, "new", FORCE);
+    cluster.says(0, "--force-new-cluster is not applied").await;
+    cluster.put(0, "back").await;
+    assert!(cluster.has(0, "meanwhile").await);
+
+    // All units have the flag, and the power returns.
+    (0..3).for_each(|at| cluster.kill(at));
+    (0..3).for_each(|at| cluster.start_in(at, ALL, "new", FORCE));
+    for at in 0..3 {
+        cluster.put(at, "last").await;
+        assert_eq!(cluster.members(at).await.len(), 3);
+    }
+    assert!(cluster.revision(0).await < 100, "the history goes on");
+
+    cluster.kill(0);
+    let elsewhere = ["--force-new-cluster", "--initial-advertise-peer-urls=http://127.0.0.1:1"];
+    cluster.start_in(0, ALL, "new", &elsewhere);
+    has_all(&cluster.ends(0, 1), &["its cluster still works", "util snapshot restore"]);
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
+async fn a_lagging_survivor_is_forced_beside_wiped_peers_and_skips_the_revisions_it_lacks() {
+    let mut cluster = Cluster::of_three("forced-lagging").await;
+    cluster.kill(0);
+    cluster.put(1, "lost").await;
+    let seen = cluster.revision(1).await;
+    (1..3).for_each(|at| cluster.kill(at));
+    for at in 1..3 {
+        fs::remove_dir_all(cluster.layout.data_dir(at)).expect("its data can be removed");
+        cluster.start_in(at, ALL, "new", &[]);
+    }
+    cluster.put(1, "empty cluster").await;
+    cluster.start_in(0, ALL, "new", FORCE);
+    cluster.put(0, "forced").await;
+    let raised = cluster.revision(0).await;
+    assert!(raised > seen + 1_000_000_000 && cluster.has(0, "first").await, "{raised}");
+    let (said, _) = cluster.ctl(0, &["get", "lost", &format!("--rev={seen}")]);
+    has_all(&said, &["has been compacted"]);
+
+    // The only voter has its whole log.
+    cluster.kill(0);
+    cluster.start_in(0, ALL, "new", FORCE);
+    cluster.put(0, "again").await;
+    assert_eq!(cluster.revision(0).await, raised + 1);
+}
