@@ -50,7 +50,9 @@ impl Checker for CarriedOut {
             }
             Seen::CompactedBefore { op, view } => {
                 let record = scene.history.record(*op);
-                if let Query::Write(Write::Compact { revision, .. }) = record.query {
+                if let Query::Write(Write::Compact { revision, .. }) = record.query
+                    && scene.model.skipped_to(Revision(revision)).is_none()
+                {
                     let (member, revision) = (record.member, Revision(revision));
                     scene.compared();
                     return is_carried_out(*view, revision).map_err(|what| {

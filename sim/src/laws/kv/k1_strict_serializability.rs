@@ -180,7 +180,7 @@ fn check_rejection(
     let since = &scene.model.steps()[record.steps_before.saturating_sub(1)..];
     let revisions = since.iter().map(|step| step.revision.0);
     match rejection {
-        Rejection::Compacted if range.revision >= scene.model.compacted().0 => {
+        Rejection::Compacted if !scene.model.is_gone(Revision(range.revision)) => {
             Err(format!("refused as compacted, which goes to {}", scene.model.compacted()))
         }
         // A serializable read may use any older state.

@@ -2,13 +2,14 @@
 //!
 //! This also holds for reads inside transactions.
 //!
-//! A read may be refused as compacted only if its revision is compacted, and as a future revision
+//! A read may be refused as compacted only if its revision is compacted or skipped, and as a future revision
 //! only if its revision did not exist yet. A revision that was compacted before the request was
 //! sent must be refused. A read of the newest revision may be refused only if its answer is sent in
 //! pieces, and that revision is compacted between two pieces.
 
 use holdfast_core::api::query::Query;
 use holdfast_core::api::rejection::Rejection;
+use holdfast_core::id::Revision;
 
 use super::k3_range_options;
 use super::ranges::{answered_ranges, named};
@@ -58,6 +59,9 @@ fn check_answer(scene: &Scene<'_>, op: OpId, record: &Record) -> Result<(), Stri
         let revision = received.range.revision;
         if revision < compacted && !serializable && !in_log {
             return Err(format!("read at {revision}; compacted was {compacted} before"));
+        }
+        if let Some(first) = scene.model.skipped_to(Revision(revision)) {
+            return Err(format!("read at {revision}, which the raise to {first} has skipped"));
         }
         k3_range_options::check(&received.range, &received.answer, &received.expected)
             .map_err(|what| format!("read at {revision}: {what}"))?;
@@ -117,7 +121,7 @@ fn check_refusal(
     }
     let compacted = scene.model.compacted().0;
     if rejection == Rejection::Compacted {
-        return match named.iter().any(|revision| *revision < compacted) {
+        return match named.iter().any(|revision| scene.model.is_gone(Revision(*revision))) {
             true => Ok(()),
             false => Err(format!("refused as compacted, which goes to {compacted}")),
         };
@@ -133,7 +137,6 @@ fn check_refusal(
 mod tests {
     use holdfast_core::api::query::AnswerBody;
     use holdfast_core::api::request::{KeyRange, Op, Range, RangeEnd, Txn, TxnOp};
-    use holdfast_core::id::Revision;
 
     use super::*;
     use crate::laws::trial::{Trial, answered, key, put};

@@ -30,6 +30,7 @@ impl Checker for NothingUnasked {
                 | Op::Publish { .. }
                 | Op::Started { .. }
                 | Op::ClusterVersion(_)
+                | Op::Raise(_)
                 | Op::LeaseCheckpoint(_)
                 | Op::Audit(_)
                 | Op::Takeover(_)

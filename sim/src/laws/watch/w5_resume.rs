@@ -1,6 +1,7 @@
 //! W5: a watcher can resume on any member, after the last revision that it received.
 //!
-//! It receives no earlier event, and is refused only if its start revision is really compacted.
+//! It receives no earlier event, and is refused only if its start revision is really compacted or
+//! skipped.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +36,8 @@ impl Checker for Resume {
             Notice::Compacted { begins, owed } => {
                 scene.compared();
                 let compacted = scene.model.compacted();
-                if *begins > compacted || *owed >= *begins {
+                let first = scene.model.skipped_to(*owed).unwrap_or(compacted).max(compacted);
+                if *begins > first || *owed >= *begins {
                     return Err(format!(
                         "{:?} wants {owed} and is told that history begins at {begins}; compacted \
                          is {compacted}",
