@@ -3,7 +3,7 @@
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
-use holdfast_recovery::restore::{self, Verdict};
+use holdfast_recovery::restore::{self, Accepted, Verdict};
 
 use super::Failure;
 use super::command::Salvage;
@@ -30,7 +30,8 @@ pub fn check(data_dir: &Path, form: Form) -> Result<Vec<u8>, Failure> {
 /// Writes the snapshot, and prints the report, which may be too long for memory. Returns no further text.
 pub fn salvage(data_dir: &Path, flags: &Salvage, form: Form) -> Result<Vec<u8>, Failure> {
     require_text(form)?;
-    let salvaged = restore::salvage_member(data_dir, &flags.output, flags.keep_doubtful)?;
+    let accepted = Accepted { doubtful_keys: flags.keep_doubtful, no_auth: flags.without_auth };
+    let salvaged = restore::salvage_member(data_dir, &flags.output, accepted)?;
     print(|out| salvaged.report(&flags.output, out))?;
     if salvaged.is_complete() { Ok(Vec::new()) } else { Err(reported(LACKING)) }
 }

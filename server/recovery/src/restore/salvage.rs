@@ -10,6 +10,7 @@
 //!     that its value may be outdated. The report names the losses that can have changed any key.
 //!  3. Each revision that can be read from the snapshot has its original content. So the snapshot
 //!     is compacted far enough that no readable revision needs a lost record.
+//!  4. No snapshot is written that may turn authentication off, unless the operator accepts that.
 //!
 //! Memory holds the key index, the entries that are applied, and the names of *doubtful* keys,
 //! whose values may be outdated.
@@ -63,19 +64,25 @@ pub struct Salvaged {
     /// The number of keys whose newest value is lost.
     lost_values: u64,
     invented_leases: usize,
-    has_auth: bool,
+    /// The snapshot has authentication off, and the member may have had it on.
+    may_have_lost_auth: bool,
 }
 
-/// Writes the snapshot of the member at `path` to the new file `output`. With `keeps_doubtful`, the
-/// snapshot also has the keys whose last readable value may be outdated.
+/// The risks that the operator accepts.
+#[derive(Clone, Copy, Debug)]
+pub struct Accepted {
+    /// The snapshot also has the keys whose last readable value may be outdated.
+    pub doubtful_keys: bool,
+    /// The snapshot may have authentication off, although the member may have had it on.
+    pub no_auth: bool,
+}
+
+/// Writes the snapshot of the member at `path` to the new file `output`.
 ///
 /// # Errors
-/// The path has no data of Holdfast, the member runs, nothing can be read, or `output` cannot be made.
-pub fn salvage_member(
-    path: &Path,
-    output: &Path,
-    keeps_doubtful: bool,
-) -> Result<Salvaged, String> {
+/// The path has no data of Holdfast, the member runs, nothing can be read, `output` cannot be made, or
+/// law 4 forbids the snapshot.
+pub fn salvage_member(path: &Path, output: &Path, accepted: Accepted) -> Result<Salvaged, String> {
     let files = MemberFiles::open(path)?;
     let unwritable = |why: &dyn std::fmt::Display| {
         format!("cannot write {}: {why}: name another file with --output", output.display())
@@ -106,7 +113,16 @@ pub fn salvage_member(
         return Err(format!("nothing can be read in {}: restore a backup", files.folder.display()));
     }
     let replayed = replay(&mut state, log)?;
-    let (salvaged, tables) = Salvaged::select(state, replayed, keeps_doubtful)?;
+    let (salvaged, tables) = Salvaged::select(state, replayed, accepted.doubtful_keys)?;
+    if salvaged.may_have_lost_auth && !accepted.no_auth {
+        return Err(format!(
+            "no snapshot was written: the settings of authentication are damaged in {}, so anybody could read \
+             a cluster that is restored from it. Salvage another member, or repeat this command with \
+             --without-auth. If you use authentication, keep clients away from the restored cluster until you \
+             have added its users and run `auth enable`",
+            path.display()
+        ));
+    }
     write_snapshot(&salvaged.state, &tables, file.as_file()).map_err(|why| unwritable(&why))?;
     file.persist_noclobber(output).map_err(|error| unwritable(&error.error))?;
     sync_name(output).map_err(|error| unwritable(&error))?;
@@ -162,7 +178,13 @@ impl Salvaged {
         let invent = |id: &i64| Lease { id: *id, ttl: UNKNOWN_TTL_SECONDS, ..Default::default() };
         tables.leases.extend(leases.iter().map(invent));
         // Turn authentication off if the root user is lost, or nobody could manage the cluster.
-        tables.auth_enabled &= tables.users.iter().any(|user| user.name == ROOT.as_bytes());
+        let has_root = tables.users.iter().any(|user| user.name == ROOT.as_bytes());
+        // A lost entry can have enabled it only for a root user, who is known or has left traces.
+        let has_lost_entries = !replayed.lost.is_empty() || replayed.lost_after.is_some();
+        let may_have_had_auth = tables.auth_enabled
+            || !state.has_tables
+            || has_lost_entries && (has_root || replayed.has_met_user);
+        tables.auth_enabled &= has_root;
         let salvaged = Salvaged {
             state,
             replayed,
@@ -170,7 +192,7 @@ impl Salvaged {
             was_compacted: mark.compacted,
             lost_values,
             invented_leases: leases.len(),
-            has_auth: tables.auth_enabled,
+            may_have_lost_auth: may_have_had_auth && !tables.auth_enabled,
         };
         Ok((salvaged, tables))
     }
@@ -200,8 +222,7 @@ impl Salvaged {
         }
         writeln!(
             out,
-            "clients may have seen what is lost, so restore with: holdfast util snapshot restore {} \
-             --data-dir NEW_DIR --bump-revision 1000000000 --mark-compacted",
+            "restore with: holdfast util snapshot restore {} --data-dir NEW_DIR",
             output.display()
         )
     }
@@ -265,11 +286,10 @@ impl Salvaged {
             writeln!(out, "lost the history before revision {}", state.mark().compacted.0)?;
         }
         if !state.has_tables {
-            let auth = if self.has_auth { "on" } else { "OFF" };
-            writeln!(
-                out,
-                "leases, users and roles may be missing or outdated: check them. Authentication is {auth}"
-            )?;
+            writeln!(out, "leases, users and roles may be missing or outdated: check them")?;
+        }
+        if self.may_have_lost_auth {
+            writeln!(out, "authentication is OFF")?;
         }
         if self.invented_leases > 0 {
             let count = self.invented_leases;

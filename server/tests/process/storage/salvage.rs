@@ -101,7 +101,7 @@ impl Lone {
         ctl(&lone.server, &["snapshot", "save", &empty]);
         lone.server.kill();
         fs::remove_dir_all(lone.data_dir()).expect("is removed");
-        util(&["snapshot", "restore", &empty, "--data-dir", &lone.data_dir()]);
+        util(&["snapshot", "restore", &empty, "--bump-revision=0", "--data-dir", &lone.data_dir()]);
         lone.server.restart().await;
         for hundred in 0..40 {
             lone.put_many((0..100).map(|nth| format!("bulk-{hundred:02}{nth:02}"))).await;
@@ -354,10 +354,10 @@ async fn a_damaged_index_manifest_or_superblock_costs_no_key() {
     assert!(leaf.is((3, 0), &[".pages at offset 4096", refused[0]], &nothing).is_empty());
 
     // One put in the log depends on the state. Without the tables, its outcome is uncertain.
-    let unknown = ["users and roles may be missing or outdated", "Authentication is OFF"];
+    let unknown = ["users and roles may be missing or outdated", "authentication is OFF"];
     let changes = lone.find(".changes", "third-019");
     for damage in [Damage::Deleted(pages.clone()), Damage::Bit(changes)] {
-        let outcome = lone.examine(&[damage], &[]);
+        let outcome = lone.examine(&[damage], &["--without-auth"]);
         assert_eq!(*outcome.is((3, 3), &refused, &unknown), ["log-000".to_owned()].into());
     }
 
@@ -366,10 +366,10 @@ async fn a_damaged_index_manifest_or_superblock_costs_no_key() {
     ctl(&lone.server, &["compact", "60", "--physical"]);
     lone.save().await;
     let damage = [Damage::Deleted(lone.files(".pages").remove(0))];
-    let careful = lone.examine(&damage, &[]);
+    let careful = lone.examine(&damage, &["--without-auth"]);
     let lost = careful.is((3, 3), &[], &["lost doubtful key \"bulk-0001\"", "--keep-doubtful"]);
     assert!(!lost.contains("third-000"));
-    let bold = lone.examine(&damage, &["--keep-doubtful"]);
+    let bold = lone.examine(&damage, &["--keep-doubtful", "--without-auth"]);
     assert!(bold.is((3, 3), &[], &["kept doubtful key \"bulk-0001\""]).is_empty());
 }
 
@@ -408,6 +408,33 @@ async fn a_damaged_log_costs_its_lost_entries() {
         &lone.server.refuses(),
         &[&commands[0], &commands[1], " --name m1 --peer-urls ", "util snapshot restore"],
     );
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
+async fn no_snapshot_is_written_that_may_have_lost_its_authentication() {
+    let mut lone = Lone::with_history("salvage-auth").await;
+    lone.server.restart().await;
+    for line in [&["user", "add", "root:pw"][..], &["user", "grant-role", "root", "root"]] {
+        ctl(&lone.server, line);
+    }
+    lone.checkpoint().await;
+    ctl(&lone.server, &["auth", "enable"]);
+    lone.kill().await;
+    let (dir, output) = (lone.data_dir(), lone.server.layout.dir.join("salvaged.db"));
+    // The first damage loses the entry that has enabled it, and the second loses the user root.
+    for ending in [".seg", ".pages"] {
+        let files = lone.files(ending).into_iter();
+        let saved: Vec<_> =
+            files.map(|file| (Damage::Deleted(file.clone()).inflict(), file)).collect();
+        let (code, said) = run_util(&["salvage", &dir, "-o", &text(&output)]);
+        assert!(
+            code == 1 && said.contains("--without-auth") && !output.exists(),
+            "{ending}: {said}"
+        );
+        saved.into_iter().for_each(|(bytes, file)| fs::write(file, bytes).expect("is undone"));
+    }
+    assert!(lone.examine(&[], &[]).is((0, 0), &[], &["nothing is lost"]).is_empty());
 }
 
 #[tokio::test]

@@ -49,6 +49,8 @@ pub(super) struct Replayed {
     pub lost_after: Option<(Index, Revision)>,
     /// The last revision whose number is certain. `None` if no revision follows it.
     pub renumbered_after: Option<Revision>,
+    /// Whether a readable command has a user, which shows that authentication was on.
+    pub has_met_user: bool,
 }
 
 /// Applies the log.
@@ -106,6 +108,7 @@ impl Replay<'_> {
     }
 
     fn apply(&mut self, at: Position, command: &Command) {
+        self.out.has_met_user |= !command.identity.user.is_empty();
         let access = Access::of(&command.op);
         let is_on_keys = matches!(command.op, Op::Put(_) | Op::DeleteRange(_) | Op::Txn(_));
         if is_on_keys && access.written.is_empty() {
@@ -126,7 +129,9 @@ impl Replay<'_> {
             return;
         }
         match command.op {
-            Op::LeaseGrant { .. } | Op::Auth(_) | Op::Alarm(_) => _ = self.run(at, command),
+            Op::LeaseGrant { .. } | Op::Auth(_) | Op::Alarm(_) | Op::Raise(_) => {
+                _ = self.run(at, command)
+            }
             _ if is_on_keys
                 && !access.is_conditional
                 && self.knows_rights_of(&command.identity) =>
