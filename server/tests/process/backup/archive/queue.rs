@@ -33,7 +33,7 @@ impl Place {
     }
 
     pub fn awaits(&self, revision: u32) {
-        await_revision(&["--from", &self.url], revision);
+        await_revision(&["--from", &self.url], revision.into());
     }
 
     /// Waits until the archive has all revisions up to this one.
