@@ -54,7 +54,7 @@ const EDGES: &[(&str, &str)] = &[
     ),
     ("sim", "archive border core etcdfile member model net report sim-common storage"),
     ("sim/common", "core storage"),
-    ("sim/host", "core host member net settings sim-common storage tls"),
+    ("sim/host", "archive core host member net settings sim-common storage tls"),
     ("sim/kit", "client core faults host member net report server sim-common sim-host storage"),
     ("sim/madsim", "core host member net settings sim sim-host storage"),
     ("sim/model", "core"),

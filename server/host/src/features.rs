@@ -36,7 +36,7 @@ pub fn missing(feature: &str) -> String {
 
 #[cfg(feature = "archive")]
 pub mod archive {
-    pub use holdfast_recovery::archive::open;
+    pub use holdfast_recovery::archive::{open, survey};
     pub use holdfast_recovery::restore::archived::catalog;
     pub use holdfast_recovery::restore::repair::refill_log;
 }
@@ -53,6 +53,10 @@ pub mod archive {
 
     pub fn open(_: ArchiveFlags, _: ClusterId, _: ThreadWake) -> Result<ArchiveConfig, String> {
         Err(super::missing("archive"))
+    }
+
+    pub async fn survey(url: &str, cluster: ClusterId) -> Result<Catalog, String> {
+        std::future::ready(catalog(url, cluster)).await
     }
 
     pub fn catalog(_: &str, _: ClusterId) -> Result<Catalog, String> {

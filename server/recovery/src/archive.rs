@@ -3,6 +3,7 @@
 //! [`holdfast_member::archive`] decides what to write.
 
 use holdfast_archive::archiver::Pace;
+use holdfast_archive::catalog::Catalog;
 use holdfast_core::id::ClusterId;
 use holdfast_member::archive::ArchiveConfig;
 use holdfast_member::edge::ThreadWake;
@@ -44,4 +45,12 @@ pub fn open(
     let thread = thread.map_err(|error| format!("cannot start its thread: {error}"))?;
     let (depot, pace) = (Box::new(thread), Pace::default());
     Ok(ArchiveConfig { depot, retention: flags.retention, pace })
+}
+
+/// Lists what a member needs to continue the archive of a cluster. Writes nothing.
+///
+/// # Errors
+/// The archive cannot be read, or its directory does not exist.
+pub async fn survey(url: &str, cluster: ClusterId) -> Result<Catalog, String> {
+    ArchiveLocation::open(url)?.of(cluster).survey(None).await.map(Catalog::new)
 }

@@ -13,6 +13,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_archive::catalog::Catalog;
+use holdfast_core::id::ClusterId;
 use holdfast_core::store::Fault;
 use holdfast_host::start::control::{Control, Failure};
 use holdfast_host::start::run_on;
@@ -52,6 +54,14 @@ pub trait SimHost: Copy + Send + 'static {
     fn mark(self) -> Option<Fault>;
 
     fn set_mark(self, why: &Fault);
+
+    /// Lists the archive of `cluster`, for a member with `--archive-url`.
+    ///
+    /// # Errors
+    /// The archive cannot be read.
+    fn list_archive(self, _cluster: ClusterId) -> Result<Catalog, String> {
+        Err("this simulation has no archive".to_owned())
+    }
 
     /// Starts the member. The host must replace the random numbers of `config` by its own.
     ///

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_archive::catalog::Catalog;
+use holdfast_core::id::ClusterId;
 use holdfast_core::store::{Fault, FaultKind};
 use holdfast_host::start::control::{Control, Failure};
 use holdfast_host::start::machine::{Directory, Machine};
@@ -17,7 +19,7 @@ use holdfast_member::reception::HttpHandler;
 use holdfast_net::grpc::Sleep;
 use holdfast_net::runtime::Runtime;
 use holdfast_net::tls::MaybeTls;
-use holdfast_settings::config::Config;
+use holdfast_settings::config::{ArchiveFlags, Config};
 use holdfast_sim_common::disk::SimDisk;
 use holdfast_storage::disk::{Completion, Disk, DiskOp, DiskQueue, Token};
 use holdfast_tls::{Credentials, MemberTls, Side, TlsSettings};
@@ -64,6 +66,10 @@ impl<H: SimHost> Machine for SimMachine<H> {
             Some(opened.expect("the certificates of a seed are valid"))
         };
         Ok(MemberTls { clients: open(Side::Clients), peers: open(Side::Peers) })
+    }
+
+    async fn list_archive(self, _: &ArchiveFlags, cluster: ClusterId) -> Result<Catalog, String> {
+        self.0.list_archive(cluster)
     }
 
     async fn serve(

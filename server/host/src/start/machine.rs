@@ -11,6 +11,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use holdfast_archive::catalog::Catalog;
+use holdfast_core::id::ClusterId;
 use holdfast_core::store::{Cause, Fault, FaultKind};
 use holdfast_member::config::MemberConfig;
 use holdfast_member::driver::recovery::BootConfig;
@@ -23,7 +25,7 @@ use holdfast_recovery::datadir::settling::Settling;
 use holdfast_recovery::datadir::volumes::Volumes;
 use holdfast_recovery::datadir::{DataDir, log, mark_unusable};
 use holdfast_recovery::{archive_folder, import};
-use holdfast_settings::config::{Config, HttpFlags, TracingFlags};
+use holdfast_settings::config::{ArchiveFlags, Config, HttpFlags, TracingFlags};
 use holdfast_storage::disk::{Disk, FileDisk, FileOptions};
 use holdfast_storage::engine::Engine;
 use holdfast_storage::seccomp;
@@ -37,6 +39,7 @@ use super::control::{Control, Failure};
 use super::observer::MemberObserver;
 use super::supervisor::{self, ProcessConfig};
 use super::{Hosting, LOOK_PERIOD, addresses};
+use crate::features::archive;
 
 /// How long an embedded member waits for the lock of its directory. A child process that another
 /// thread is starting holds copies of all descriptors for a moment, and with them the lock.
@@ -72,6 +75,18 @@ pub trait Machine: Copy + Send + 'static {
     /// # Errors
     /// A file is missing or unusable.
     fn open_tls(self, config: &Config) -> Result<MemberTls, Fault>;
+
+    /// Lists the archive of `cluster`: for each timeline its owners, its snapshots, and the log
+    /// after the newest snapshot. Call it within [`Machine::apart`].
+    ///
+    /// # Errors
+    /// The archive cannot be read. A directory that does not exist may be an unmounted volume, so
+    /// it is an error, too.
+    async fn list_archive(
+        self,
+        flags: &ArchiveFlags,
+        cluster: ClusterId,
+    ) -> Result<Catalog, String>;
 
     /// Runs the member until an order or a fault ends it. All its tasks have ended afterwards.
     async fn serve(
@@ -155,6 +170,14 @@ impl Machine for RealMachine {
 
     fn open_tls(self, config: &Config) -> Result<MemberTls, Fault> {
         MemberTls::open(config)
+    }
+
+    async fn list_archive(
+        self,
+        flags: &ArchiveFlags,
+        cluster: ClusterId,
+    ) -> Result<Catalog, String> {
+        archive::survey(&flags.url, cluster).await
     }
 
     async fn serve(
