@@ -253,7 +253,7 @@ impl SimArchive {
 
 fn catalog(objects: &Objects) -> Catalog {
     let objects = objects.values().map(|(object, _)| *object).collect();
-    Catalog::new(Listing { objects, owners: Vec::new() })
+    Catalog::new(Listing { objects, ..Listing::default() })
 }
 
 fn log_object(objects: &Objects, log: &Object) -> Result<LogObject, String> {

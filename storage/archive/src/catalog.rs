@@ -4,14 +4,19 @@
 //! writes a new timeline, and the old one stays as it is. So the cluster can keep the archive's
 //! URL, and the old history can still be restored.
 //!
-//! Law: if several timelines contain the wanted moment, the one with the highest number is
-//! restored. The newest moment is the end of the timeline that was written last.
+//! Laws:
+//!  1. If several timelines contain the wanted moment, the one with the highest number is
+//!     restored. The newest moment is the end of the timeline that was written last.
+//!  2. Two timelines are *rivals* if their clusters ran at the same time, as production and a test
+//!     of a restore do. Only the operator knows which of them counts.
+//!  3. A cluster deletes another timeline only if a restore has replaced that timeline.
 //!
 //! Worked example: a cluster archives the revisions 1 to 900. It is restored at revision 500, and
 //! goes on to revision 700. A restore of revision 600 takes the second timeline. A restore of
 //! revision 800 or 100 takes the first.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use holdfast_core::fencing::marker::Marker;
 use holdfast_core::id::{Index, Revision};
@@ -32,6 +37,9 @@ pub struct Listing {
     pub objects: Vec<Object>,
     /// The members of the clusters that write the timelines.
     pub owners: Vec<Owner>,
+    /// When each timeline got its first owner, by the object store's clock. Owners never expire, so
+    /// this time outlasts the timeline's first snapshot.
+    pub begun: BTreeMap<Timeline, Time>,
 }
 
 impl Listing {
@@ -62,6 +70,7 @@ impl Listing {
 pub struct Catalog {
     inventories: BTreeMap<Timeline, Inventory>,
     owners: BTreeSet<Owner>,
+    begun: BTreeMap<Timeline, Time>,
 }
 
 impl Catalog {
@@ -76,7 +85,8 @@ impl Catalog {
         }
         let inventories =
             timelines.into_iter().map(|(one, objects)| (one, Inventory::new(objects)));
-        Catalog { inventories: inventories.collect(), owners: listing.owners.into_iter().collect() }
+        let owners = listing.owners.into_iter().collect();
+        Catalog { inventories: inventories.collect(), owners, begun: listing.begun }
     }
 
     /// The timelines, the oldest first.
@@ -159,6 +169,35 @@ impl Catalog {
         hidden.map(|(earlier, _)| earlier).next_back()
     }
 
+    /// The timelines that were written at the same time as `timeline`, and that the operator may
+    /// mean by `target` (law 2). A rival that ends before a wanted time counts, because it may be
+    /// the cluster that has failed.
+    pub fn rivals(&self, timeline: Timeline, target: Target) -> Vec<Timeline> {
+        let Some(own) = self.inventory(timeline).and_then(period) else { return Vec::new() };
+        let is_rival = |other: &Inventory| {
+            let may_be_meant = match target {
+                Target::Revision(_) => other.spans(target),
+                Target::Newest | Target::Time(_) => other.has_begun(target),
+            };
+            may_be_meant && period(other).is_some_and(|it| it.start < own.end && own.start < it.end)
+        };
+        let rivals = self.timelines().filter(|(one, other)| *one != timeline && is_rival(other));
+        rivals.map(|(rival, _)| rival).collect()
+    }
+
+    /// Whether the cluster of `own` was restored after the cluster of `earlier` had ended. A timeline
+    /// that was left in any other way may have the only copy of acknowledged writes (law 3).
+    fn has_replaced(&self, own: Timeline, earlier: Timeline) -> bool {
+        let is_restored = self.owners_of(own).any(|birth| {
+            matches!(Marker::decode(birth), Some(Marker::Restored(_)))
+                && !self.owners.contains(&Owner { timeline: earlier, birth })
+        });
+        let period_of = |timeline| self.inventory(timeline).and_then(period);
+        let Some((later, before)) = period_of(own).zip(period_of(earlier)) else { return false };
+        let begun = self.begun.get(&own).map_or(later.start, |begun| later.start.min(*begun));
+        earlier < own && is_restored && before.end <= begun
+    }
+
     /// The timeline that was written last.
     pub fn newest(&self) -> Option<(Timeline, &Inventory)> {
         last_written(self.timelines())
@@ -177,10 +216,10 @@ impl Catalog {
     /// The objects that can be deleted by `retention`, for the cluster that writes the timeline
     /// `own`. `time` is the member's clock.
     ///
-    /// Another timeline is removed as a whole, once `own` covers the retention time. Until then it
-    /// may be needed to restore a moment before `own` began. It also stays while another cluster
-    /// writes it. A cluster that was founded by mistake must not displace needed data. So such a
-    /// cluster removes no earlier timeline, and the size limit applies to each timeline separately.
+    /// A timeline that `own` has replaced is removed as a whole, once `own` covers the retention
+    /// time. Until then it may be needed to restore a moment before `own` began. A cluster that was
+    /// started by mistake must not displace needed data. So the size limit applies to each timeline
+    /// separately.
     pub fn expired(&self, own: Timeline, retention: Retention, time: Time) -> Vec<Object> {
         let Some(inventory) = self.inventories.get(&own) else { return Vec::new() };
         let last_write =
@@ -192,8 +231,7 @@ impl Catalog {
         let covered = inventory.bases().first().map_or(0, |first| now.since(first.written));
         let is_old =
             |last: Time| retention.age.is_some_and(|age| covered.min(now.since(last)) >= age);
-        let others =
-            self.timelines().filter(|(one, _)| *one != own && !self.is_stranger(own, *one));
+        let others = self.timelines().filter(|(one, _)| self.has_replaced(own, *one));
         let old = others.filter(|(_, other)| last_write(other).is_some_and(is_old));
         let old = old.flat_map(|(_, other)| other.objects().chain(other.completions()).copied());
         inventory.expired(retention, now).into_iter().chain(old).collect()
@@ -210,6 +248,17 @@ impl Catalog {
     }
 }
 
+/// From when until when a cluster ran, as far as its objects show. The completion records count,
+/// because an idle cluster writes nothing else.
+///
+/// An object has the earlier of its two times. The time in its name is too late if the leader's
+/// clock was ahead. The time of the object store is too late if the archive was copied.
+fn period(inventory: &Inventory) -> Option<Range<Time>> {
+    let time = |object: &Object| object.name.end().time.min(object.written);
+    let end = inventory.objects().chain(inventory.completions()).map(time).max()?;
+    Some(inventory.bases().first().map_or(end, time)..end)
+}
+
 /// The timeline with the latest entry.
 fn last_written<'h>(
     timelines: impl Iterator<Item = (Timeline, &'h Inventory)>,
@@ -224,6 +273,8 @@ mod tests {
 
     use super::*;
     use crate::name::Name;
+
+    const RESTORED: Owner = Owner { timeline: Timeline(2), birth: 0xffff_ff01_0000_0004 };
 
     fn objects(timeline: u32, index: u64, revisions: (i64, i64), times: (u64, u64)) -> [Object; 2] {
         let object = |content| {
@@ -244,7 +295,7 @@ mod tests {
         let [first, second] = [(1, 50, (1, 900), (10, 90)), (2, 2, (500, 700), (200, 290))];
         let catalog = [first, second]
             .map(|(one, index, revisions, times)| objects(one, index, revisions, times));
-        let catalog = Catalog::new(Listing { objects: catalog.concat(), owners: Vec::new() });
+        let catalog = Catalog::new(Listing { objects: catalog.concat(), ..Listing::default() });
         let timeline = |target| catalog.plan(target, None).map(|plan| plan.base.name.timeline.0);
         let revision = |revision| timeline(Target::Revision(Revision(revision)));
         let time = |time| timeline(Target::Time(Time(time)));
@@ -263,20 +314,20 @@ mod tests {
     fn a_timeline_that_has_ended_while_its_clock_was_far_ahead_is_not_the_newest() {
         let newest = |end| {
             let both = [objects(1, 50, (1, 900), (0, end)), objects(2, 2, (500, 700), (20, 30))];
-            let catalog = Catalog::new(Listing { objects: both.concat(), owners: Vec::new() });
+            let catalog = Catalog::new(Listing { objects: both.concat(), ..Listing::default() });
             catalog.newest_at(Time(50)).map(|timeline| timeline.0)
         };
         assert_eq!([10, 40, Time::DAY].map(newest), [2, 1, 2].map(Some));
     }
 
     #[test]
-    fn a_cluster_that_has_started_empty_neither_hides_nor_removes_the_timeline_before() {
+    fn an_empty_start_hides_no_timeline_and_only_a_restore_removes_one() {
         let verdict = |revision, births: &[u64]| {
             let second = objects(2, 2, (revision, revision + 5), (Time::DAY, 2 * Time::DAY));
             let owners = births.iter().map(|birth| Owner { timeline: Timeline(2), birth: *birth });
             let owners = owners.chain([Owner { timeline: Timeline(1), birth: 1 }]).collect();
             let objects = [objects(1, 50, (1, 9), (0, 9)), second].concat();
-            let catalog = Catalog::new(Listing { objects, owners });
+            let catalog = Catalog::new(Listing { objects, owners, ..Listing::default() });
             let retention = Retention { age: Some(1), bytes: None };
             let expired = catalog.expired(Timeline(2), retention, Time(3 * Time::DAY));
             (catalog.hidden_by(Timeline(2), Target::Newest), expired.len())
@@ -288,7 +339,7 @@ mod tests {
                 "it begins with r{revision}"
             );
         }
-        assert_eq!(verdict(4, &[1, 2]), (None, 2), "a member was rolled back");
+        assert_eq!(verdict(4, &[1, 2]), (None, 0), "a member was rolled back");
         assert_eq!(verdict(4, &[2, 0xffff_ff01_0000_0004]), (None, 2), "it was restored");
         let forced = 0xffff_ff02_0000_0004;
         assert_eq!(
@@ -296,8 +347,49 @@ mod tests {
             (Some(Timeline(1)), 0),
             "it began empty, and was forced"
         );
-        assert_eq!(verdict(4, &[1, forced]), (None, 2), "one of its members was forced");
+        assert_eq!(verdict(4, &[1, forced]), (None, 0), "one of its members was forced");
         assert_eq!(verdict(1_000_000_004, &[2]), (None, 0), "an earlier release has restored it");
+    }
+
+    #[test]
+    fn timelines_that_were_written_at_the_same_time_are_rivals() {
+        type Change = fn(&mut Object);
+        let rivals = |drill: (u64, u64), change: Change, timeline, target| {
+            let both = [objects(1, 50, (1, 900), (10, 90)), objects(2, 2, (800, 2_000), drill)];
+            let mut objects = both.concat();
+            objects.iter_mut().for_each(change);
+            let catalog = Catalog::new(Listing { objects, ..Listing::default() });
+            catalog.rivals(Timeline(timeline), target).len()
+        };
+        let is_copied: Change = |object| object.written = Time(1_000 - object.name.end().time.0);
+        let is_ahead: Change = |object| {
+            if let (Timeline(2), Content::Base(end) | Content::Log { end, .. }) =
+                (object.name.timeline, &mut object.name.content)
+            {
+                end.time.0 += Time::DAY;
+            }
+        };
+        for change in [|_: &mut Object| (), is_copied, is_ahead] {
+            for (drill, count) in [((40, 60), 1), ((40, 120), 1), ((95, 120), 0)] {
+                let found = [1, 2].map(|timeline| rivals(drill, change, timeline, Target::Newest));
+                assert_eq!(found, [count; 2], "the second timeline has the times {drill:?}");
+            }
+        }
+        let of = |timeline, target| rivals((40, 120), |_| (), timeline, target);
+        let time = |timeline, time| of(timeline, Target::Time(Time(time)));
+        assert_eq!([time(1, 30), time(2, 50), time(2, 100)], [0, 1, 1]);
+        let revision = |timeline, revision| of(timeline, Target::Revision(Revision(revision)));
+        assert_eq!([revision(1, 700), revision(2, 850), revision(2, 1_000)], [0, 1, 0]);
+    }
+
+    #[test]
+    fn a_rollback_of_a_restored_cluster_keeps_the_timeline_with_the_lost_writes() {
+        let both = [objects(1, 50, (1, 9), (0, 9)), objects(2, 2, (4, 7), (20, Time::DAY))];
+        let owners = vec![Owner { timeline: Timeline(1), ..RESTORED }, RESTORED];
+        let catalog =
+            Catalog::new(Listing { objects: both.concat(), owners, ..Listing::default() });
+        let retention = Retention { age: Some(1), bytes: None };
+        assert_eq!(catalog.expired(Timeline(2), retention, Time(Time::DAY)), []);
     }
 
     #[test]
@@ -305,8 +397,8 @@ mod tests {
         let day = 24 * 60 * 60 * 1000;
         let [first, second] =
             [objects(1, 50, (1, 900), (0, 9)), objects(2, 2, (500, 700), (day, 2 * day))];
-        let catalog =
-            Catalog::new(Listing { objects: [first, second].concat(), owners: Vec::new() });
+        let (objects, owners) = ([first, second].concat(), vec![RESTORED]);
+        let catalog = Catalog::new(Listing { objects, owners, ..Listing::default() });
         let expired = |own, age, bytes| {
             let expired = catalog.expired(Timeline(own), Retention { age, bytes }, Time(3 * day));
             expired.iter().map(|object| object.name.timeline.0).collect::<Vec<_>>()

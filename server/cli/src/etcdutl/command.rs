@@ -162,7 +162,7 @@ pub struct Restore {
     /// Restores the state at this time, such as 2026-12-24T08:00:00Z
     #[arg(long, value_name = "TIME", requires = "from", conflicts_with_all = ["filename", "to_revision"])]
     pub to_time: Option<String>,
-    /// Restores this timeline of the archive [default: the newest one with the wanted moment]
+    /// Restores this timeline of the archive [default: the newest one with the wanted moment, unless two clusters wrote at the same time]
     #[arg(long, value_name = "NUMBER", requires = "from", conflicts_with = "filename")]
     pub timeline: Option<u32>,
     /// The new data directory [default: NAME.etcd]

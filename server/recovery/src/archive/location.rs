@@ -14,6 +14,7 @@
 //! The environment variables of AWS's own tools configure the access to S3: `AWS_ACCESS_KEY_ID`,
 //! `AWS_ENDPOINT_URL` and the others.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -69,13 +70,15 @@ pub struct Contents {
     pub found: Vec<Found>,
     /// For each timeline, the members of the cluster that writes it.
     pub owners: Vec<Owner>,
+    /// See [`Listing::begun`].
+    pub begun: BTreeMap<Timeline, Time>,
 }
 
 impl Contents {
     /// The content without the objects' paths.
     pub fn listing(&self) -> Listing {
         let objects = self.found.iter().map(|found| found.object).collect();
-        Listing { objects, owners: self.owners.clone() }
+        Listing { objects, owners: self.owners.clone(), begun: self.begun.clone() }
     }
 }
 
@@ -172,8 +175,16 @@ impl Folder {
         while let Some(meta) = listed.next().await {
             let meta = meta.map_err(|error| self.place.failed(&error))?;
             let name = self.name_of(&meta.location);
-            contents.owners.extend(Owner::parse(name));
-            contents.found.extend(found(name, &meta));
+            let written = Time(u64::try_from(meta.last_modified.timestamp_millis()).unwrap_or(0));
+            if let Some(owner) = Owner::parse(name) {
+                contents.owners.push(owner);
+                let begun = contents.begun.entry(owner.timeline).or_insert(written);
+                *begun = written.min(*begun);
+            }
+            if let Some(name) = Name::parse(name.strip_suffix(ENDING).unwrap_or(name)) {
+                let object = Object { name, bytes: meta.size, written };
+                contents.found.push(Found { object, path: meta.location });
+            }
         }
         Ok(())
     }
@@ -250,14 +261,6 @@ impl Folder {
         let content = content.map_err(|error| format!("{failed}: {error}"))?;
         Ok(content.into_stream().map_err(move |error| format!("{failed}: {error}")))
     }
-}
-
-/// The object of this name. `None` if it does not belong to an archive.
-fn found(name: &str, meta: &ObjectMeta) -> Option<Found> {
-    let name = Name::parse(name.strip_suffix(ENDING).unwrap_or(name))?;
-    let written = u64::try_from(meta.last_modified.timestamp_millis()).unwrap_or(0);
-    let object = Object { name, bytes: meta.size, written: Time(written) };
-    Some(Found { object, path: meta.location.clone() })
 }
 
 /// The longest key that S3 allows.

@@ -99,13 +99,34 @@ impl Archived {
         let chosen = timeline.or(newest.filter(|_| target == Target::Newest));
         let plan = self.catalog.plan(target, chosen).map_err(|why| self.refusal(&why))?;
         let found = plan.base.name.timeline;
-        let hidden = self.catalog.hidden_by(found, target).filter(|_| timeline.is_none());
-        let Some(Timeline(hidden)) = hidden else { return Ok(plan) };
-        Err(self.refusal(&format!(
-            "timeline {found} began without the data of timeline {hidden}, as when a member starts \
-             empty: choose --timeline {hidden} or --timeline {found}",
-            found = found.0
-        )))
+        if timeline.is_none() {
+            self.refuse_choice(found, target)?;
+        }
+        Ok(plan)
+    }
+
+    /// Refuses the timeline `found` if the operator may mean another one.
+    fn refuse_choice(&self, found: Timeline, target: Target) -> Result<(), String> {
+        let mut others = self.catalog.rivals(found, target);
+        let why = match self.catalog.hidden_by(found, target) {
+            _ if !others.is_empty() => {
+                "several clusters have written it at the same time, as when a \
+                                        restore is tested while the original cluster runs"
+                    .to_owned()
+            }
+            Some(hidden) => {
+                others.push(hidden);
+                format!(
+                    "timeline {} began without the data of timeline {}, as when a member starts empty",
+                    found.0, hidden.0
+                )
+            }
+            None => return Ok(()),
+        };
+        others.push(found);
+        others.sort();
+        let flags: Vec<_> = others.iter().map(|one| format!("--timeline {}", one.0)).collect();
+        Err(self.refusal(&format!("{why}: choose {}", flags.join(" or "))))
     }
 
     /// An error message that says why a target cannot be restored, and what the archive has.

@@ -124,14 +124,19 @@ impl ObjectStore {
             Order::List(_) if fails => Done::Listed(Err(())),
             Order::List(after) => {
                 let owners = if after.is_none() { self.owners.clone() } else { Vec::new() };
-                Done::Listed(Ok(Listing { objects: self.list(after), owners }))
+                Done::Listed(Ok(Listing {
+                    objects: self.list(after),
+                    owners,
+                    ..Listing::default()
+                }))
             }
             Order::Survey(_) if fails => Done::Surveyed(Err(())),
             Order::Survey(scope) => {
                 if scope.is_none() {
                     shown.clone_from(&self.owners);
                 }
-                let all = Listing { objects: self.list(None), owners: self.owners.clone() };
+                let (objects, owners) = (self.list(None), self.owners.clone());
+                let all = Listing { objects, owners, ..Listing::default() };
                 Done::Surveyed(Ok(all.surveyed(scope)))
             }
             Order::Complete { name, replaces } => {

@@ -11,6 +11,7 @@ use crate::catalog::{Catalog, Listing};
 use crate::inventory::{Object, Target};
 use crate::log_object::LogObject;
 
+mod drill;
 mod queue;
 mod rollback;
 mod without_log;
@@ -33,6 +34,7 @@ const PACE: Pace = Pace {
 struct Place {
     objects: BTreeMap<String, (Object, Option<LogObject>)>,
     owners: Vec<Owner>,
+    begun: BTreeMap<Timeline, Time>,
     log: Vec<Entry>,
     seconds: u64,
     /// The seconds by which all wall clocks are ahead.
@@ -78,7 +80,8 @@ impl Place {
     fn listed(&self, after: Option<(Timeline, Index)>) -> Listing {
         let objects = self.objects.values().map(|(object, _)| *object);
         let objects = objects.filter(|object| object.name.is_in(after)).collect();
-        Listing { objects, owners: if after.is_none() { self.owners.clone() } else { Vec::new() } }
+        let owners = if after.is_none() { self.owners.clone() } else { Vec::new() };
+        Listing { objects, owners, begun: self.begun.clone() }
     }
 
     /// Carries out an order, unless it `fails`. With `leaves`, a failed write still stores its object.
@@ -112,6 +115,8 @@ impl Place {
             }
             Order::Sign(_) if fails => Done::Signed(Err(())),
             Order::Sign(owners) => {
+                let time = self.time();
+                self.begun.entry(owners[0].timeline).or_insert(time);
                 self.owners.extend(owners);
                 Done::Signed(Ok(()))
             }
