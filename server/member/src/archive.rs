@@ -36,6 +36,11 @@ pub trait ArchiveStore {
 
     /// Moves the results since the last call into `done`.
     fn take_done(&mut self, done: &mut Vec<Done>);
+
+    /// A hash of the public keys for which the store encrypts objects, if it does.
+    fn fingerprint(&self) -> Option<u64> {
+        None
+    }
 }
 
 pub struct ArchiveConfig {
@@ -58,7 +63,8 @@ pub struct Archive {
 impl Archive {
     /// Connects a member to its archive. `before` is the state that the member starts with.
     pub fn new(config: ArchiveConfig, cluster: ClusterId, before: &Mark) -> Archive {
-        let archiver = Archiver::new(cluster, before, config.retention, config.pace);
+        let mut archiver = Archiver::new(cluster, before, config.retention, config.pace);
+        archiver.encrypts(config.depot.fingerprint());
         let (store, waiting_bytes) = (config.depot, config.pace.waiting_bytes);
         Archive { archiver, store, done: Vec::new(), timeline: Timeline::FIRST, waiting_bytes }
     }

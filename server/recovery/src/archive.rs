@@ -52,5 +52,6 @@ pub fn open(
 /// # Errors
 /// The archive cannot be read, or its directory does not exist.
 pub async fn survey(url: &str, cluster: ClusterId) -> Result<Catalog, String> {
-    ArchiveLocation::open(url)?.of(cluster).survey(None).await.map(Catalog::new)
+    let contents = ArchiveLocation::open(url)?.of(cluster).survey(None).await?;
+    Ok(Catalog::new(contents.listing()))
 }

@@ -50,6 +50,7 @@ mod cleaning;
 mod completion;
 mod copies;
 mod interface;
+mod keys;
 mod log_objects;
 mod surveys;
 mod timelines;
@@ -58,6 +59,7 @@ use cleaning::Cleaning;
 use completion::Completion;
 use copies::Copies;
 pub use interface::{Counts, Done, Gap, Order, Pace, Question, Seen};
+use keys::Keys;
 use log_objects::OpenLogObject;
 #[doc(hidden)]
 pub use timelines::Fork;
@@ -105,6 +107,7 @@ enum UnderWay {
     Anchor(Index, Option<anchors::Surveyed>),
     Write(Name),
     Complete(Name),
+    Keys(Name),
     Sign(Vec<Owner>),
 }
 
@@ -135,6 +138,7 @@ pub struct Archiver {
     /// The end of this follower's backlog when it last found that the archive lacks overdue entries.
     late_upto: Index,
     timelines: Timelines,
+    keys: Keys,
     /// If set, the next order lists this timeline after this entry, so that writing can continue.
     resume: Option<(Timeline, Index)>,
     charge: Option<Charge>,
@@ -184,6 +188,7 @@ impl Archiver {
             fresh_bytes: 0,
             late_upto: Index(0),
             timelines: Timelines::default(),
+            keys: Keys::default(),
             resume: None,
             charge: None,
             under_way: None,
@@ -406,6 +411,7 @@ impl Archiver {
                         self.written(now, name, bytes);
                     }
                     (UnderWay::Complete(name), _) => self.completed(now, name),
+                    (UnderWay::Keys(name), _) => self.keys.recorded(name),
                     (UnderWay::Sign(owners), _) => self.timelines.signed(owners),
                     // A successful listing does not reset `failures`, because writes may still be
                     // failing.
@@ -478,6 +484,9 @@ impl Archiver {
             self.under_way = Some(UnderWay::Sign(unsigned.clone()));
             return Some(Order::Sign(unsigned));
         }
+        if let Some(fingerprint) = self.keys.unrecorded() {
+            return self.record_keys(fingerprint, seen);
+        }
         if self.wants_base(seen) {
             let Some(index) = self.unread(seen.applied.index) else { return Some(self.save(seen)) };
             self.read_anchor(index, None);
@@ -502,10 +511,15 @@ impl Archiver {
         };
         let is_allowed =
             is_possible && seen.now >= self.next_save && self.may_begin(seen.now) && is_dated();
-        let Some(charge) = self.charge.as_ref().filter(|_| is_allowed) else { return false };
+        is_allowed && self.is_base_due(seen.now)
+    }
+
+    fn is_base_due(&self, now: Instant) -> bool {
+        let Some(charge) = &self.charge else { return false };
         charge.base.is_none_or(|base| {
             charge.log_bytes >= base.bytes.max(self.pace.base_bytes)
-                || (charge.log_bytes > 0 && seen.now.since(base.made) >= self.pace.base_age)
+                || (charge.log_bytes > 0 && now.since(base.made) >= self.pace.base_age)
+                || self.keys.have_changed(base.at.index, self.backlog.last().index)
         })
     }
 

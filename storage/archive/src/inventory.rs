@@ -25,6 +25,7 @@ use crate::name::{Content, Moment, Name};
 use crate::time::Time;
 
 pub mod dates;
+mod readable;
 
 use dates::Dates;
 
@@ -101,18 +102,27 @@ pub struct Inventory {
     /// The log objects, in the order of their first entries.
     logs: Vec<Object>,
     completions: Vec<Object>,
+    /// The key records, the newest last.
+    key_records: Vec<Object>,
 }
 
 impl Inventory {
     /// Sorts the objects of one timeline, which may come in any order.
     pub fn new(objects: impl IntoIterator<Item = Object>) -> Inventory {
-        let is_base = |object: &Object| matches!(object.name.content, Content::Base(_));
-        let is_log = |object: &Object| matches!(object.name.content, Content::Log { .. });
-        let (mut logs, others): (Vec<_>, Vec<_>) = objects.into_iter().partition(is_log);
-        let (mut bases, completions): (Vec<_>, Vec<_>) = others.into_iter().partition(is_base);
+        let Inventory { mut bases, mut logs, mut completions, mut key_records } =
+            Inventory::default();
+        for object in objects {
+            match object.name.content {
+                Content::Base(_) => bases.push(object),
+                Content::Log { .. } => logs.push(object),
+                Content::Complete(_) => completions.push(object),
+                Content::Keys { .. } => key_records.push(object),
+            }
+        }
+        key_records.sort_by_cached_key(|record| (record.name.end().time, record.name.to_string()));
         bases.sort_by_key(|base| (base.name.end().at, base.name.end().time));
         logs.sort_by_key(|log| (first_of(log), log.name.end().at));
-        Inventory { bases, logs, completions }
+        Inventory { bases, logs, completions, key_records }
     }
 
     /// Whether nothing can be restored.
@@ -133,6 +143,11 @@ impl Inventory {
     /// The completion records, in any order.
     pub fn completions(&self) -> &[Object] {
         &self.completions
+    }
+
+    /// The key records, the newest last.
+    pub fn key_records(&self) -> &[Object] {
+        &self.key_records
     }
 
     /// The latest moment at which any object ends.
@@ -379,7 +394,7 @@ fn repeats_revision<'a>(end: &Moment, objects: impl Iterator<Item = &'a Object>)
 fn first_of(object: &Object) -> Index {
     match object.name.content {
         Content::Log { first, .. } => first,
-        Content::Base(end) | Content::Complete(end) => end.at.index,
+        _ => object.name.end().at.index,
     }
 }
 

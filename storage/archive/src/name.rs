@@ -5,6 +5,7 @@
 //! log/00000000000000004800-t3-r9090-20261224T080010.750Z-from-4712.log
 //! complete/00000000000000004800-t3-r9090-20261224T080500.000Z
 //! member/00c0ffee00c0ffee
+//! member/00000000000000004711-t3-r9001-20261224T080000.250Z-keys-0123456789abcdef
 //! 2/base/00000000000000000002-t1-r9002-20261225T080000.000Z.db
 //! ```
 //!
@@ -70,6 +71,13 @@ pub enum Content {
     },
     /// A completion record: an empty object which states that no later entry was committed by this time.
     Complete(Moment),
+    /// A key record: an empty object which states that the snapshots from the index of `from` on
+    /// are encrypted for these keys.
+    Keys {
+        from: Moment,
+        /// A hash of the public keys.
+        fingerprint: u64,
+    },
 }
 
 /// The name of an empty object, which says that a member belongs to the cluster that writes a
@@ -108,6 +116,7 @@ impl Name {
     pub fn end(&self) -> Moment {
         match self.content {
             Content::Base(end) | Content::Log { end, .. } | Content::Complete(end) => end,
+            Content::Keys { from, .. } => from,
         }
     }
 
@@ -120,7 +129,7 @@ impl Name {
         })
     }
 
-    /// Parses an object's name. `None` if it names no snapshot, log object or completion record.
+    /// Parses an object's name. `None` if it names no snapshot, log object or record.
     pub fn parse(text: &str) -> Option<Name> {
         let (folder, file) = text.rsplit_once('/')?;
         let (timeline, folder) = match folder.split_once('/') {
@@ -133,6 +142,11 @@ impl Name {
             LOGS => {
                 let (end, first) = file.strip_suffix(".log")?.rsplit_once("-from-")?;
                 Content::Log { first: Index(first.parse().ok()?), end: moment(end)? }
+            }
+            OWNERS => {
+                let (from, fingerprint) = file.rsplit_once("-keys-")?;
+                let fingerprint = u64::from_str_radix(fingerprint, 16).ok()?;
+                Content::Keys { from: moment(from)?, fingerprint }
             }
             _ => return None,
         };
@@ -171,6 +185,9 @@ impl fmt::Display for Name {
             Content::Base(end) => write!(f, "{folder}{BASES}/{end}.db"),
             Content::Complete(end) => write!(f, "{folder}{COMPLETE}/{end}"),
             Content::Log { first, end } => write!(f, "{folder}{LOGS}/{end}-from-{}.log", first.0),
+            Content::Keys { from, fingerprint } => {
+                write!(f, "{folder}{OWNERS}/{from}-keys-{fingerprint:016x}")
+            }
         }
     }
 }
@@ -199,6 +216,11 @@ mod tests {
         let record = "2/complete/00000000000000004711-t3-r9001-20251224T080000.250Z";
         let content = Content::Complete(end());
         assert_eq!(Name::parse(record), Some(Name { timeline: Timeline(2), content }));
+        let keys =
+            "member/00000000000000004711-t3-r9001-20251224T080000.250Z-keys-0000000000c0ffee";
+        let content = Content::Keys { from: end(), fingerprint: 0xc0_ffee };
+        assert_eq!(Name::parse(keys), Some(Name { timeline: Timeline::FIRST, content }));
+        assert_eq!(Owner::parse(keys), None);
         let after = |index| Name::after(Timeline::FIRST, Index(index));
         assert!(*log > *after(4710) && *log < *after(4711));
     }

@@ -7,6 +7,7 @@
 //! the public key `age1...`. The members get a file with that line. Only the operator who restores
 //! keeps `archive.key`.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, Read, Write};
 use std::path::Path;
@@ -14,9 +15,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use age::stream::StreamWriter;
 use age::x25519::{Identity, Recipient};
-use age::{Decryptor, Encryptor};
+use age::{DecryptError, Decryptor, Encryptor};
+use sha2::{Digest, Sha256};
 
 pub const ENDING: &str = ".age";
+
+/// The end of a sentence about objects that the given secret keys do not open.
+pub const OTHER_KEYS: &str =
+    "encrypted for other keys: add their secret key to the file of --archive-keys";
 
 /// Keys that can only encrypt.
 #[derive(Clone)]
@@ -40,6 +46,13 @@ impl PublicKeys {
         });
         keys.map(PublicKeys)
     }
+
+    /// A hash of the keys, whatever their order.
+    pub(crate) fn fingerprint(&self) -> u64 {
+        let keys: BTreeSet<String> = self.0.iter().map(|key| format!("{key}\n")).collect();
+        let hash = Sha256::digest(String::from_iter(keys));
+        u64::from_be_bytes(*hash.first_chunk().expect("it has 32 bytes"))
+    }
 }
 
 impl SecretKeys {
@@ -54,11 +67,17 @@ impl SecretKeys {
     /// Decrypts an object.
     ///
     /// # Errors
-    /// The object was encrypted for other keys, or is damaged.
+    /// The object is damaged. Or it was encrypted for other keys, and the error has the kind
+    /// `PermissionDenied`.
     pub fn open<R: Read>(&self, sealed: R) -> io::Result<impl Read> {
         let keys = self.0.iter().map(|key| key as &dyn age::Identity);
         let opened = Decryptor::new(sealed).and_then(|sealed| sealed.decrypt(keys));
-        opened.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))
+        opened.map_err(|error| match error {
+            DecryptError::NoMatchingKeys => {
+                io::Error::new(io::ErrorKind::PermissionDenied, OTHER_KEYS)
+            }
+            error => io::Error::new(io::ErrorKind::InvalidData, error.to_string()),
+        })
     }
 }
 

@@ -22,7 +22,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
 use holdfast_archive::catalog::Listing;
 use holdfast_archive::inventory::Object;
-use holdfast_archive::name::{BASES, LOGS, Name, Owner, Timeline};
+use holdfast_archive::name::{BASES, Content, LOGS, Name, Owner, Timeline};
 use holdfast_archive::time::Time;
 use holdfast_core::id::{ClusterId, Index};
 use holdfast_settings::archive_url::{Kind, kind};
@@ -75,6 +75,12 @@ pub struct Contents {
 }
 
 impl Contents {
+    /// Whether a member has encrypted anything, or is about to.
+    pub(crate) fn is_encrypted(&self) -> bool {
+        let is_record = |found: &Found| matches!(found.object.name.content, Content::Keys { .. });
+        self.found.iter().any(|found| found.is_encrypted() || is_record(found))
+    }
+
     /// The content without the objects' paths.
     pub fn listing(&self) -> Listing {
         let objects = self.found.iter().map(|found| found.object).collect();

@@ -8,6 +8,8 @@
 //!  3. A snapshot takes bounded memory, whatever its size.
 //!  4. No order has a time limit, because a slow store may need any time. A request to a bucket
 //!     fails by itself when it makes no progress.
+//!  5. A member without keys writes nothing once a listing has shown that the archive is encrypted.
+//!     Its orders fail as in an outage, so its log keeps the entries, and another member takes over.
 //!
 //! Worked example: the bucket cannot be reached for a minute. The member logs one warning, and then
 //! "the archive can be written again".
@@ -20,8 +22,10 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use holdfast_archive::archiver::{Done, Order};
-use holdfast_archive::name::Name;
+use holdfast_archive::catalog::Listing;
+use holdfast_archive::name::{Name, Timeline};
 use holdfast_archive::time::Time;
+use holdfast_core::id::Index;
 use holdfast_core::mvcc::Budget;
 use holdfast_member::archive::ArchiveStore;
 use holdfast_member::backup::making::Making;
@@ -37,6 +41,9 @@ use tracing::{info, warn};
 
 use super::keys::{PublicKeys, Sealing};
 use super::location::Folder;
+
+pub(super) const NO_KEYS: &str = "the archive is encrypted, and this member has no keys: start it \
+    with --archive-keys. An archive without encryption needs another --archive-url";
 
 const RETRY: Duration = Duration::from_secs(10);
 
@@ -62,6 +69,7 @@ type Finished = Arc<Mutex<Vec<Done>>>;
 pub struct Uploader {
     orders: UnboundedSender<Job>,
     done: Finished,
+    fingerprint: Option<u64>,
     /// The last field, because the thread ends only when `orders` is dropped.
     _thread: OwnedThread,
 }
@@ -76,7 +84,7 @@ impl Uploader {
         let (orders, mut taken) = unbounded_channel();
         let done = Finished::default();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let shared = done.clone();
+        let (shared, fingerprint) = (done.clone(), keys.as_ref().map(PublicKeys::fingerprint));
         let run = move || {
             holdfast_storage::seccomp::lower_priority(PRIORITY);
             runtime.block_on(async {
@@ -92,13 +100,14 @@ impl Uploader {
                     // The channel is closed, so the member has stopped.
                     () = gather => return,
                 };
-                let work = Work { folder, keys, done: shared, wake, fails: Default::default() };
+                let (fails, lacks_keys) = Default::default();
+                let work = Work { folder, keys, lacks_keys, done: shared, wake, fails };
                 Arc::new(work).run(early, taken).await;
             });
             drop(runtime);
             holdfast_net::runtime::aside::finish(SHUTDOWN);
         };
-        Ok(Uploader { orders, done, _thread: OwnedThread::spawn("archive", run)? })
+        Ok(Uploader { orders, done, fingerprint, _thread: OwnedThread::spawn("archive", run)? })
     }
 }
 
@@ -132,11 +141,17 @@ impl ArchiveStore for Uploader {
     fn take_done(&mut self, done: &mut Vec<Done>) {
         done.append(&mut self.done.lock().unwrap_or_else(PoisonError::into_inner));
     }
+
+    fn fingerprint(&self) -> Option<u64> {
+        self.fingerprint
+    }
 }
 
 struct Work {
     folder: Folder,
     keys: Option<PublicKeys>,
+    /// Whether the archive is encrypted, and this member has no keys (law 5).
+    lacks_keys: AtomicBool,
     done: Finished,
     wake: ThreadWake,
     /// Whether the last request has failed, for each topic.
@@ -177,9 +192,7 @@ impl Work {
                     self.reported(Topic::Listings, listed.map(|contents| contents.listing())),
                 )
             }
-            Order::Survey(scope) => {
-                Done::Surveyed(self.reported(Topic::Listings, self.folder.survey(scope).await))
-            }
+            Order::Survey(scope) => Done::Surveyed(self.survey(scope).await),
             Order::Write { name, segment: piece, replaces } => {
                 let written = self.write(&name, piece.encode()).await;
                 return self.replace(written, replaces.as_slice()).await;
@@ -202,6 +215,22 @@ impl Work {
         vec![done]
     }
 
+    async fn survey(&self, scope: Option<(Timeline, Index)>) -> Result<Listing, ()> {
+        let contents = self.reported(Topic::Listings, self.folder.survey(scope).await)?;
+        // Only a listing of all timelines can show that nothing is encrypted.
+        if self.keys.is_none() && (scope.is_none() || contents.is_encrypted()) {
+            self.lacks_keys.store(contents.is_encrypted(), Ordering::Relaxed);
+        }
+        match self.check_keys() {
+            Ok(()) => Ok(contents.listing()),
+            Err(why) => self.reported(Topic::Writes, Err(why)),
+        }
+    }
+
+    fn check_keys(&self) -> Result<(), String> {
+        if self.lacks_keys.load(Ordering::Relaxed) { Err(NO_KEYS.to_owned()) } else { Ok(()) }
+    }
+
     /// Removes the objects that a new one replaces, if that one was written.
     async fn replace(&self, written: Result<u64, String>, replaced: &[Name]) -> Vec<Done> {
         let written = self.reported(Topic::Writes, written);
@@ -212,6 +241,7 @@ impl Work {
     }
 
     async fn write(&self, name: &Name, content: Bytes) -> Result<u64, String> {
+        self.check_keys()?;
         let mut sealing = Sealing::begin(self.keys.as_ref());
         let content = [sealing.add(content), sealing.end()].concat();
         let bytes = content.len() as u64;
@@ -220,6 +250,7 @@ impl Work {
     }
 
     async fn save(&self, name: &Name, state: Snapshot) -> Result<u64, String> {
+        self.check_keys()?;
         // Check first that the store is reachable, so that the member's data is not read in vain.
         self.folder.list(Some((name.timeline, name.end().at.index))).await?;
         let mut writer = self.folder.write(name, self.keys.is_some());

@@ -4,9 +4,11 @@
 //! Log objects are small, and are read into memory one after the other.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, Read, Write};
 use std::path::Path;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -33,6 +35,8 @@ use crate::archive::location::{ArchiveLocation, Folder, Found};
 use crate::datadir::DataDir;
 use crate::datadir::volumes::Volumes;
 
+mod readable;
+
 pub struct Archived {
     runtime: Runtime,
     keys: Option<SecretKeys>,
@@ -40,6 +44,8 @@ pub struct Archived {
     pub cluster: ClusterId,
     pub catalog: Catalog,
     found: RefCell<Vec<Found>>,
+    /// The results of [`Archived::readable`] so far.
+    readable: RefCell<BTreeMap<Timeline, Rc<Inventory>>>,
 }
 
 /// Lists the archive of a cluster. It blocks, and needs no key.
@@ -87,7 +93,15 @@ impl Archived {
         let contents = runtime.block_on(folder.list(None))?;
         let catalog = Catalog::new(contents.listing());
         let found = RefCell::new(contents.found);
-        Ok(Archived { runtime, keys, folder, cluster, catalog, found })
+        Ok(Archived {
+            runtime,
+            keys,
+            folder,
+            cluster,
+            catalog,
+            found,
+            readable: RefCell::default(),
+        })
     }
 
     /// Chooses the snapshot and the log objects that are needed to restore `target`.
@@ -102,7 +116,7 @@ impl Archived {
         if timeline.is_none() {
             self.refuse_choice(found, target)?;
         }
-        Ok(plan)
+        self.fit_to_keys(plan, target)
     }
 
     /// Refuses the timeline `found` if the operator may mean another one.
@@ -152,10 +166,11 @@ impl Archived {
     /// # Errors
     /// A log object cannot be read, or the archive does not know the state at that time.
     pub(super) fn locate(&self, plan: &Plan, time: Time) -> Result<Located, String> {
-        let inventory =
-            self.catalog.inventory(plan.base.name.timeline).expect("it has made the plan");
-        let located = inventory
-            .locate(time, holdfast_member::archive::wall_clock(), &|log| self.log_object(log));
+        let located = self.readable(plan.base.name.timeline).locate(
+            time,
+            holdfast_member::archive::wall_clock(),
+            &|log| self.log_object(log),
+        );
         located.map_err(|why| format!("the archive cannot restore that: {why}"))
     }
 
@@ -277,12 +292,19 @@ impl Archived {
         Ok(log_object)
     }
 
+    fn found(&self, object: &Object) -> Found {
+        let found = self.found.borrow().iter().find(|found| found.object == *object).cloned();
+        found.expect("the history is made of what was found")
+    }
+
+    fn download(&self, found: &Found) -> Result<impl Read + use<'_>, String> {
+        let stream = self.runtime.block_on(self.folder.read(found))?;
+        Ok(Download { runtime: &self.runtime, stream, part: Bytes::new() })
+    }
+
     fn content(&self, object: &Object) -> Result<Box<dyn Read + '_>, String> {
-        let found = self.found.borrow();
-        let found = found.iter().find(|found| found.object == *object).cloned();
-        let found = found.expect("the history is made of what was found");
-        let stream = self.runtime.block_on(self.folder.read(&found))?;
-        let content = Download { runtime: &self.runtime, stream, part: Bytes::new() };
+        let found = self.found(object);
+        let content = self.download(&found)?;
         if !found.is_encrypted() {
             return Ok(Box::new(content));
         }

@@ -94,8 +94,8 @@ pub enum Order {
     Save(Name),
     /// List the objects that [`Listing::surveyed`] selects.
     Survey(Option<(Timeline, Index)>),
-    /// Write a completion record, then remove those that it replaces. The result is
-    /// [`Done::Written`].
+    /// Write a completion record or a key record, then remove those that it replaces. The result
+    /// is [`Done::Written`].
     Complete {
         name: Name,
         replaces: Vec<Name>,

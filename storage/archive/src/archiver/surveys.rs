@@ -120,6 +120,7 @@ impl Archiver {
         let inventory = catalog.inventory(timeline).cloned().unwrap_or_default();
         (self.next_look, self.next_search) = (now + self.pace.look, now + self.pace.clean);
         self.completion.set_stored(inventory.completions());
+        self.keys.listed(&inventory);
         let (before, end) = (self.backlog.before(), inventory.end());
         let usable = end.zip(inventory.bases().last()).filter(|(end, _)| end.at >= before);
         let Some(((end, newest), archived)) = usable.zip(self.reach(&inventory, before.index))
@@ -187,6 +188,7 @@ impl Archiver {
         match inventory.filter(has_base) {
             Some(inventory) if with_entry(inventory, self.archived()).is_some() => {
                 self.completion.set_stored(inventory.completions());
+                self.keys.listed(inventory);
             }
             // Objects have disappeared, or are of another history. A search shows which.
             _ => self.forget_archive(),

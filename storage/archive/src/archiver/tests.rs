@@ -12,6 +12,7 @@ use crate::inventory::{Object, Target};
 use crate::log_object::LogObject;
 
 mod drill;
+mod keys;
 mod queue;
 mod rollback;
 mod without_log;

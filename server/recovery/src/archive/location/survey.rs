@@ -6,20 +6,22 @@
 //! Worked example: an archive has one timeline. One request shows that there is no other. Four more
 //! list its owners, its snapshots, its completion records, and the log after the newest snapshot.
 
-use holdfast_archive::catalog::Listing;
 use holdfast_archive::name::{BASES, COMPLETE, Content, OWNERS, Timeline};
 use holdfast_core::id::Index;
 
 use super::{Contents, Folder};
 
 impl Folder {
-    /// Lists what [`Listing::surveyed`] selects.
-    pub(crate) async fn survey(&self, scope: Option<(Timeline, Index)>) -> Result<Listing, String> {
+    /// Lists what [`holdfast_archive::catalog::Listing::surveyed`] selects.
+    pub(crate) async fn survey(
+        &self,
+        scope: Option<(Timeline, Index)>,
+    ) -> Result<Contents, String> {
         let timelines = match scope {
             Some((timeline, _)) => vec![timeline],
             None => [Timeline::FIRST].into_iter().chain(self.later_timelines().await?).collect(),
         };
-        let mut all = Listing::default();
+        let mut all = Contents::default();
         for timeline in timelines {
             let mut contents = Contents::default();
             for folder in [OWNERS, BASES, COMPLETE] {
@@ -32,8 +34,9 @@ impl Folder {
             });
             let after = scope.map_or(bases.max().unwrap_or_default(), |(_, after)| after);
             contents.found.extend(self.list(Some((timeline, after))).await?.found);
-            all.objects.extend(contents.found.iter().map(|found| found.object));
+            all.found.extend(contents.found);
             all.owners.extend(contents.owners);
+            all.begun.extend(contents.begun);
         }
         Ok(all)
     }
@@ -61,6 +64,7 @@ mod tests {
     use std::sync::Arc;
 
     use bytes::Bytes;
+    use holdfast_archive::catalog::Listing;
     use holdfast_archive::name::{Moment, Name, Owner};
     use holdfast_core::id::{ClusterId, Position};
     use holdfast_jepsen::harness::mock_s3;
@@ -122,7 +126,7 @@ mod tests {
             }
             let all = folder.list(None).await.expect("is listed").listing();
             for (scope, count) in [(None, 6 * 7), (Some((Timeline(2), Index(2))), 10)] {
-                let surveyed = names(folder.survey(scope).await.expect("is listed"));
+                let surveyed = names(folder.survey(scope).await.expect("is listed").listing());
                 assert_eq!(
                     (surveyed.len(), &surveyed),
                     (count, &names(all.clone().surveyed(scope)))
