@@ -97,7 +97,7 @@ fn answer(args: &[OsString]) -> Result<Vec<u8>, Failure> {
         Err(error) => return command::refusal(&error).map(String::into_bytes),
     };
     let form = || Form::named(&line.write_out);
-    // For a bad `--write-out`, `check` and `salvage` document the exit code 1, not etcdutl's 4.
+    // For a bad `--write-out`, Holdfast's own commands have the exit code 1, not etcdutl's 4.
     let own_form = || form().map_err(|failure| Failure::from(failure.sentence));
     let text = match line.command {
         None => return Ok(command::help().into_bytes()),
@@ -124,8 +124,8 @@ fn answer(args: &[OsString]) -> Result<Vec<u8>, Failure> {
             status::run(&one("snapshot status", filename)?, form()?)?
         }
         Some(Command::Snapshot(Snapshot::Restore(restore))) => restore::run(&restore)?,
-        Some(Command::Snapshot(Snapshot::List(archive))) => archive::list(&archive)?,
-        Some(Command::Snapshot(Snapshot::Verify(verify))) => archive::verify(&verify)?,
+        Some(Command::Snapshot(Snapshot::List(archive))) => archive::list(&archive, own_form()?)?,
+        Some(Command::Snapshot(Snapshot::Verify(verify))) => archive::verify(&verify, own_form()?)?,
     };
     Ok(text.into_bytes())
 }

@@ -1,54 +1,46 @@
-//! The commands `snapshot list` and `snapshot verify`, which print and check the restore points of
-//! an archive.
+//! The command `snapshot verify`, which checks the restore points of an archive. `archive/list.rs`
+//! prints them.
 //!
 //! `verify` restores a snapshot, and applies the log after it up to the next snapshot. Both states
 //! must have the same data. So a lost or changed request is noticed.
 
 use std::fs;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use holdfast_archive::catalog::Catalog;
-use holdfast_archive::inventory::{Inventory, Object, Plan, Stretch, Target};
+use holdfast_archive::inventory::{Inventory, Object, Plan, Target};
 use holdfast_archive::name::Timeline;
-use holdfast_core::id::Position;
+use holdfast_core::id::{Position, Revision};
 use holdfast_core::limits::Limits;
 use holdfast_core::mvcc::hash::hash_kv;
 use holdfast_core::store::View;
 use holdfast_etcdfile::State;
 use holdfast_member::backup::state;
 use holdfast_member::restore::replay::Until;
+use holdfast_recovery::archive::keys::OTHER_KEYS;
 use holdfast_recovery::restore::archived::{Archived, RestoredState};
-use holdfast_settings::go_notation;
+use holdfast_tls::secrets::hidden;
+use serde_json::{Value, json};
 use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::Failure;
-use super::command::{Archive, Verify};
+use super::command::Verify;
+use super::print::Form;
 use super::restore::Bar;
 
-/// Prints the points in time that can be restored. Fails if there are none.
-pub fn list(flags: &Archive) -> Result<String, Failure> {
-    let archived = Archived::open(&flags.from, flags.archive_keys.as_deref())?;
-    let catalog = &archived.catalog;
-    let snapshots: usize = catalog.timelines().map(|(_, inventory)| inventory.bases().len()).sum();
-    if snapshots == 0 {
-        let why = "there is no snapshot in the archive yet, so nothing can be restored";
-        return Err(format!("{}: {why}", flags.from).into());
+mod list;
+
+pub use list::list;
+
+/// Whether `--write-out` asks for JSON. The only other form is text.
+fn is_json(form: Form) -> Result<bool, Failure> {
+    match form {
+        Form::Simple | Form::Json => Ok(form == Form::Json),
+        _ => Err(Failure::of_line("this command prints text or JSON: use -w simple or -w json")),
     }
-    let (cluster, size) = (archived.cluster.0, go_notation::size(catalog.bytes()));
-    let mut text = format!("cluster {cluster:x}: snapshots: {snapshots}, {size}\n");
-    for (timeline, inventory) in catalog.timelines().filter(|(_, one)| one.last().is_some()) {
-        text += &head(catalog, timeline);
-        if inventory.is_empty() {
-            text += "no snapshot yet\n";
-        }
-        for Stretch { first, last } in inventory.stretches() {
-            let (from, to) = (first.revision.0, last.revision.0);
-            text += &format!("revisions {from} to {to}, from {} to {}\n", first.time, last.time);
-        }
-    }
-    Ok(text)
 }
 
 /// The heading for the lines of a timeline. Empty if there is only one timeline.
@@ -57,42 +49,82 @@ fn head(catalog: &Catalog, timeline: Timeline) -> String {
     if is_only { String::new() } else { format!("timeline {}:\n", timeline.0) }
 }
 
+/// What `verify` has found so far.
+#[derive(Default)]
+struct Report {
+    text: String,
+    snapshots: Vec<Value>,
+    gaps: u32,
+}
+
+impl Report {
+    /// Adds a whole snapshot, whose log leads to `revision`. `log` says more about that log.
+    fn add(&mut self, base: &Object, revision: Revision, log: Result<String, String>) {
+        let (timeline, name) = (base.name.timeline.0, base.name.to_string());
+        self.gaps += u32::from(log.is_err());
+        self.snapshots.push(json!({
+            "timeline": timeline, "name": name, "lastRevision": revision.0, "gap": log.is_err(),
+        }));
+        let (Ok(log) | Err(log)) = log;
+        self.text += &format!("{name}: whole\nthe log behind it{log}\n");
+    }
+}
+
 /// Restores the archive into a directory that is removed afterwards.
-pub fn verify(flags: &Verify) -> Result<String, Failure> {
+pub fn verify(flags: &Verify, form: Form) -> Result<String, Failure> {
+    let (is_json, mut report) = (is_json(form)?, Report::default());
+    let verified = verify_timelines(flags, &mut report);
+    if verified.is_err() && IS_INTERRUPTED.load(Ordering::Acquire) {
+        // The check has failed because its files are being removed. The other thread ends the
+        // process.
+        std::thread::park();
+    }
+    let Report { text, snapshots, gaps } = report;
+    let has_gaps =
+        format!("the archive has gaps: {gaps}. All moments outside of them can be restored.");
+    if !is_json {
+        verified?;
+        return if gaps == 0 { Ok(text) } else { Err(format!("{has_gaps}\n{text}").into()) };
+    }
+    let error = verified.err().or((gaps > 0).then_some(has_gaps));
+    let shown = error.as_deref().map(hidden);
+    let json = json!({ "whole": error.is_none(), "error": shown, "snapshots": snapshots });
+    let Some(error) = error else { return Ok(format!("{json}\n")) };
+    // The exit code tells of the failure even if the standard output is closed.
+    let _ = writeln!(std::io::stdout(), "{json}");
+    Err(error.into())
+}
+
+fn verify_timelines(flags: &Verify, report: &mut Report) -> Result<(), String> {
     let archived = Archived::open(&flags.archive.from, flags.archive.archive_keys.as_deref())?;
-    let timelines = archived.catalog.timelines().filter(|(_, inventory)| !inventory.is_empty());
+    let catalog = &archived.catalog;
+    let timelines = catalog.timelines().filter(|(_, inventory)| !inventory.is_empty());
     let newest =
         timelines.clone().max_by_key(|(_, inventory)| inventory.last().map(|end| end.time));
-    // Checks the timeline that a restore would use. If that has no snapshot yet, checks the one before it.
-    let restored = archived.catalog.newest_at(holdfast_member::archive::wall_clock());
+    // Checks the timelines that a restore may use. If the newest one has no snapshot yet, checks the
+    // one before it.
+    let restored = catalog.newest_at(holdfast_member::archive::wall_clock());
     let restored = timelines.clone().find(|(timeline, _)| Some(*timeline) == restored);
-    let newest = restored.or(newest).map(|(timeline, _)| timeline);
-    let mut timelines = timelines.filter(|(one, _)| flags.all || Some(*one) == newest).peekable();
-    if timelines.peek().is_none() {
-        return Err("there is no snapshot in the archive yet".to_owned().into());
-    }
+    let (newest, _) = restored.or(newest).ok_or("there is no snapshot in the archive yet")?;
+    let rivals = catalog.rivals(newest, Target::Newest);
+    let timelines =
+        timelines.filter(|(one, _)| flags.all || *one == newest || rivals.contains(one));
     let work = WorkDir::new(flags.work_dir.clone().unwrap_or_else(std::env::temp_dir))?;
     let mut bar = Bar::new();
-    let (mut text, mut gaps) = (String::new(), 0);
-    for (timeline, inventory) in timelines {
-        text += &head(&archived.catalog, timeline);
-        let first = if flags.all { 0 } else { inventory.bases().len().saturating_sub(2) };
-        let verified = work.verify(&archived, inventory, first, &mut text, &mut bar);
-        if verified.is_err() && IS_INTERRUPTED.load(Ordering::Acquire) {
-            // The check has failed because its files are being removed. The other thread ends the
-            // process.
-            std::thread::park();
+    for (timeline, all) in timelines {
+        report.text += &head(catalog, timeline);
+        let readable = archived.readable(timeline);
+        let is_hidden = readable.objects().count() < all.objects().count();
+        if readable.is_empty() || (flags.all && is_hidden) {
+            return Err(format!("objects of timeline {} are {OTHER_KEYS}", timeline.0));
         }
-        gaps += verified?;
+        let first = if flags.all { 0 } else { readable.bases().len().saturating_sub(2) };
+        work.verify(&archived, &readable, first, report, &mut bar)?;
+        // This fails if entries are missing after the last one that was applied.
+        archived.plan(Target::Newest, Some(timeline))?;
     }
     bar.end();
-    match gaps {
-        0 => Ok(text),
-        _ => Err(format!(
-            "the archive has gaps: {gaps}. All moments outside of them can be restored.\n{text}"
-        )
-        .into()),
-    }
+    Ok(())
 }
 
 /// A directory for copies of the data.
@@ -111,43 +143,35 @@ impl WorkDir {
     }
 
     /// Restores the snapshots of a timeline from the index `first` on, and the log after them.
-    /// Returns the number of gaps.
     fn verify(
         &self,
         archived: &Archived,
         inventory: &Inventory,
         first: usize,
-        text: &mut String,
+        report: &mut Report,
         bar: &mut Bar,
-    ) -> Result<u32, String> {
+    ) -> Result<(), String> {
         let bases = &inventory.bases()[first..];
         let mut restored = self.restore(archived, &bases[0], bar)?;
-        let mut gaps = 0;
         for (place, base) in bases.iter().enumerate() {
-            *text += &format!("{}: whole\n", base.name);
             let next = bases.get(place + 1);
             let last = restored.apply_log(archived, inventory.between(base, next), next, bar)?;
+            let revision = restored.state.store.mark().revision;
             let Some(next) = next else {
-                // This fails if entries are missing after the last one that was applied.
-                inventory.plan(Target::Newest)?;
-                let revision = restored.state.store.mark().revision.0;
-                *text += &format!("the log behind it: whole, up to revision {revision}\n");
+                report.add(base, revision, Ok(format!(": whole, up to revision {}", revision.0)));
                 break;
             };
             let fresh = self.restore(archived, next, bar)?;
-            if last == next.name.end().at {
+            let log = if last == next.name.end().at {
                 restored.compare(&fresh).map_err(|why| format!("{}: {why}", next.name))?;
-                *text +=
-                    "the log behind it: whole, and leads to the same data as the next snapshot\n";
+                Ok(": whole, and leads to the same data as the next snapshot".to_owned())
             } else {
-                gaps += 1;
-                *text += &format!(
-                    "the log behind it ends with entry {last}, before the next snapshot\n"
-                );
-            }
+                Err(format!(" ends with entry {last}, before the next snapshot"))
+            };
+            report.add(base, revision, log);
             restored = fresh;
         }
-        Ok(gaps)
+        Ok(())
     }
 
     fn restore(

@@ -49,10 +49,7 @@ impl Archived {
     }
 
     /// Finds a way to the target of `plan` that the given keys open.
-    ///
-    /// # Errors
-    /// There is none.
-    pub fn fit_to_keys(&self, plan: Plan, target: Target) -> Result<Plan, String> {
+    pub(super) fn fit_to_keys(&self, plan: Plan, target: Target) -> Result<Plan, String> {
         let end = |plan: &Plan| plan.logs.last().unwrap_or(&plan.base).name.end().at;
         let own = self.readable(plan.base.name.timeline).plan(target).ok();
         own.filter(|own| target != Target::Newest || end(own) == end(&plan)).ok_or_else(|| {
