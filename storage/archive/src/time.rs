@@ -27,23 +27,13 @@ impl Time {
         (time.in_name().to_string() == text).then_some(time)
     }
 
-    /// Parses a time that a person typed, such as `2026-12-24T08:00:00Z`. Any offset from UTC is allowed,
-    /// and the default is UTC. The seconds may be missing if there is no offset, or only `Z`.
+    /// Parses a time that a person typed, such as `2026-12-24T08:00:00Z`. The seconds may be
+    /// missing. The zone may not, because nobody knows which clock the person has read.
     pub fn of_text(text: &str) -> Option<Time> {
-        let text = text.trim();
-        let with_offset = DateTime::parse_from_rfc3339(text).ok().map(|time| time.to_utc());
-        let without = || {
-            let forms = [
-                "%Y-%m-%dT%H:%M:%S%.f",
-                "%Y-%m-%d %H:%M:%S%.f",
-                "%Y-%m-%dT%H:%M",
-                "%Y-%m-%d %H:%M",
-            ];
-            let text = text.strip_suffix(['Z', 'z']).unwrap_or(text);
-            let mut read = forms.iter().map(|form| NaiveDateTime::parse_from_str(text, form));
-            read.find_map(Result::ok).map(|time| time.and_utc())
-        };
-        Time::of(with_offset.or_else(without)?)
+        let text = text.trim().to_uppercase().replacen(' ', "T", 1);
+        let forms = ["%Y-%m-%dT%H:%M:%S%.f%#z", "%Y-%m-%dT%H:%M%#z"];
+        let time = forms.iter().find_map(|form| DateTime::parse_from_str(&text, form).ok())?;
+        Time::of(time.to_utc())
     }
 
     fn of(time: DateTime<Utc>) -> Option<Time> {
@@ -81,21 +71,28 @@ mod tests {
     }
 
     #[test]
-    fn a_typed_time_may_omit_the_offset_and_the_seconds() {
+    fn a_typed_time_may_omit_the_seconds_but_not_the_zone() {
         let minute = Time(1_766_563_200_000);
         let texts = [
             "2025-12-24T08:00:00Z",
             "2025-12-24T09:00:00+01:00",
-            "2025-12-24 08:00:00",
-            "2025-12-24T08:00",
-            " 2025-12-24 08:00 ",
+            "2025-12-24 08:00:00.000z",
+            "2025-12-24T03:00-05:00",
+            " 2025-12-24 09:00 +0100 ",
             "2025-12-24T08:00Z",
         ];
         for text in texts {
             assert_eq!(Time::of_text(text), Some(minute), "{text}");
         }
-        for text in ["", "yesterday", "2025-12-24", "1900-01-01T00:00:00Z", "2025-13-01T00:00:00Z"]
-        {
+        for text in [
+            "",
+            "yesterday",
+            "2025-12-24T08:00:00",
+            "2025-12-24 08:00",
+            "2025-12-24",
+            "1900-01-01T00:00:00Z",
+            "2025-13-01T00:00:00Z",
+        ] {
             assert_eq!(Time::of_text(text), None, "{text}");
         }
     }

@@ -54,9 +54,14 @@ pub(super) fn target(revision: Option<i64>, time: Option<&str>) -> Result<Target
     match (revision, time) {
         (Some(revision), _) => Ok(Target::Revision(Revision(revision))),
         (None, Some(text)) => Time::of_text(text).map(Target::Time).ok_or_else(|| {
-            let sentence =
-                format!("--to-time {text:?} is no time: write it as 2026-12-24T08:00:00Z");
-            Failure::of_line(sentence)
+            let in_utc = format!("{}Z", text.trim());
+            Failure::of_line(match Time::of_text(&in_utc) {
+                Some(_) => format!(
+                    "--to-time {text:?} has no time zone: write {in_utc:?} for UTC, or add an \
+                     offset such as +01:00"
+                ),
+                None => format!("--to-time {text:?} is no time: write it as 2026-12-24T08:00:00Z"),
+            })
         }),
         (None, None) => Ok(Target::Newest),
     }

@@ -58,6 +58,17 @@ fn a_wrong_command_line_is_refused_like_etcdutl_does() {
             "couldn't find local name \"m1\" in the initial cluster configuration: \
              --initial-cluster must contain --name exactly",
         ),
+        (
+            "snapshot restore --from a --to-time 2026-12-24T08:00",
+            128,
+            "--to-time \"2026-12-24T08:00\" has no time zone: write \"2026-12-24T08:00Z\" for UTC, \
+             or add an offset such as +01:00",
+        ),
+        (
+            "snapshot list --from a -w table",
+            128,
+            "this command prints text or JSON: use -w simple or -w json",
+        ),
         ("hashkv", 1, "hashkv requires exactly one argument"),
         ("hashkv a -w yaml", 4, "unsupported output format: use fields, json, simple or table"),
         ("hashkv /nowhere", 1, "open /nowhere: no such file or directory"),
