@@ -36,7 +36,7 @@ pub fn missing(feature: &str) -> String {
 
 #[cfg(feature = "archive")]
 pub mod archive {
-    pub use holdfast_recovery::archive::{open, survey};
+    pub use holdfast_recovery::archive::{check_settings, open, probe, survey};
     pub use holdfast_recovery::restore::archived::catalog;
     pub use holdfast_recovery::restore::repair::refill_log;
 }
@@ -53,6 +53,14 @@ pub mod archive {
 
     pub fn open(_: ArchiveFlags, _: ClusterId, _: ThreadWake) -> Result<ArchiveConfig, String> {
         Err(super::missing("archive"))
+    }
+
+    pub fn check_settings(_: &ArchiveFlags) -> Result<(), String> {
+        Err(super::missing("archive"))
+    }
+
+    pub async fn probe(flags: &ArchiveFlags, cluster: ClusterId) -> Result<Vec<Catalog>, String> {
+        Ok(vec![survey(&flags.url, cluster).await?])
     }
 
     pub async fn survey(url: &str, cluster: ClusterId) -> Result<Catalog, String> {

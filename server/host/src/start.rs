@@ -50,6 +50,7 @@ use join::{MemberIdentity, wrong};
 use machine::{Directory, Machine, RealMachine};
 use newcomer::Past;
 
+mod archive_checks;
 mod budget;
 mod connection;
 #[doc(hidden)]
@@ -105,6 +106,7 @@ pub fn run<'a>(
 ) -> LocalBoxFuture<'a, Result<(), Failure>> {
     Box::pin(async move {
         features::check(config, hosting.owns_process)?;
+        archive_checks::check_settings(config)?;
         let machine = RealMachine(hosting);
         let member = async || run_on(machine, config, control).await;
         refusals::run_with_help(config, machine, control, member).await
@@ -315,6 +317,9 @@ impl<M: Machine> Opened<M> {
                 found.ok_or_else(|| fault.clone())?
             }
         };
+        if is_new && identity == join::founder(config) {
+            archive_checks::check_founding(machine, config, &network).await?;
+        }
         Ok((tls, identity))
     }
 }

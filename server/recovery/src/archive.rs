@@ -34,13 +34,7 @@ pub fn open(
     wake: ThreadWake,
 ) -> Result<ArchiveConfig, String> {
     let keys = flags.keys.as_deref().map(PublicKeys::read).transpose()?;
-    let open = move || {
-        if let Kind::Directory(path) = kind(&flags.url)? {
-            let refused = |error| format!("cannot make the directory {}: {error}", path.display());
-            directory::make_folder(path).map_err(refused)?;
-        }
-        Ok(ArchiveLocation::open(&flags.url)?.of(cluster))
-    };
+    let open = move || Ok(open_for_writing(&flags.url)?.of(cluster));
     let thread = Uploader::start(open, keys, wake);
     let thread = thread.map_err(|error| format!("cannot start its thread: {error}"))?;
     let (depot, pace) = (Box::new(thread), Pace::default());
@@ -54,4 +48,44 @@ pub fn open(
 pub async fn survey(url: &str, cluster: ClusterId) -> Result<Catalog, String> {
     let contents = ArchiveLocation::open(url)?.of(cluster).survey(None).await?;
     Ok(Catalog::new(contents.listing()))
+}
+
+/// Checks the keys and the variables of a bucket. It does not touch the store, so an outage cannot
+/// make it fail.
+///
+/// # Errors
+/// A setting is invalid. The text names it.
+pub fn check_settings(flags: &ArchiveFlags) -> Result<(), String> {
+    flags.keys.as_deref().map(PublicKeys::read).transpose()?;
+    match kind(&flags.url)? {
+        Kind::Bucket(..) => ArchiveLocation::open(&flags.url).map(drop),
+        Kind::Directory(_) => Ok(()),
+    }
+}
+
+/// Tests that the new cluster `cluster` can write its archive. Returns a [`survey`] of each cluster
+/// that has an archive at the URL.
+///
+/// # Errors
+/// The archive cannot be written or listed, or it needs keys.
+pub async fn probe(flags: &ArchiveFlags, cluster: ClusterId) -> Result<Vec<Catalog>, String> {
+    let place = open_for_writing(&flags.url)?;
+    place.test_write().await?;
+    let mut catalogs = Vec::new();
+    for (id, folder) in place.clusters().await? {
+        let contents = folder.survey(None).await?;
+        if id == cluster && flags.keys.is_none() && contents.is_encrypted() {
+            return Err(uploader::NO_KEYS.to_owned());
+        }
+        catalogs.push(Catalog::new(contents.listing()));
+    }
+    Ok(catalogs)
+}
+
+fn open_for_writing(url: &str) -> Result<ArchiveLocation, String> {
+    if let Kind::Directory(path) = kind(url)? {
+        let refused = |error| format!("cannot make the directory {}: {error}", path.display());
+        directory::make_folder(path).map_err(refused)?;
+    }
+    ArchiveLocation::open(url)
 }

@@ -1,4 +1,5 @@
-//! Recognizes the folder of an archive where a data directory or a snapshot is expected.
+//! Recognizes the folder of an archive where a data directory or a snapshot is expected, and
+//! says how to restore an archive.
 //!
 //! Worked example: `--data-dir /backups` has `cdf818194e3a8c32/base/<moment>.db`, and no member. The
 //! start is refused, because it would serve an empty store.
@@ -9,9 +10,10 @@ use std::path::Path;
 use holdfast_archive::name::{BASES, LOGS, Name};
 use holdfast_core::store::Cause;
 use holdfast_settings::archive_url::{Kind, kind};
-use holdfast_settings::config::Config;
+use holdfast_settings::config::{ArchiveFlags, Config};
 
 use crate::datadir::cause::unfit;
+use crate::import::several::quoted;
 
 /// Refuses to begin a new member in the folder of an archive. Changes nothing.
 ///
@@ -34,6 +36,29 @@ pub fn refuse_as_data_dir(config: &Config) -> Result<(), Cause> {
         }
         _ => Ok(()),
     }
+}
+
+/// The command that restores the newest state of a member's archive into its data directory.
+pub fn restore_command(config: &Config, archive: &ArchiveFlags) -> String {
+    let members = config
+        .initial_cluster
+        .iter()
+        .flat_map(|member| member.peer_urls.iter().map(|url| format!("{}={url}", member.name)));
+    let own = config.initial_advertise_peer.iter().map(ToString::to_string);
+    let flags = [
+        ("from", Some(archive.url.clone())),
+        ("archive-keys", archive.keys.as_ref().map(|_| "SECRET-KEY-FILE".to_owned())),
+        ("data-dir", Some(config.data_dir.display().to_string())),
+        ("wal-dir", config.wal_dir.as_ref().map(|path| path.display().to_string())),
+        ("name", Some(config.name.clone())),
+        ("initial-advertise-peer-urls", Some(Vec::from_iter(own).join(","))),
+        ("initial-cluster", Some(Vec::from_iter(members).join(","))),
+        ("initial-cluster-token", Some(config.initial_cluster_token.clone())),
+    ];
+    let flags = flags
+        .into_iter()
+        .filter_map(|(name, value)| Some(format!(" --{name} {}", quoted(&value?))));
+    format!("holdfast util snapshot restore{}", String::from_iter(flags))
 }
 
 /// Says how to restore `path`, if it is the folder of an archive or of one cluster in an archive.

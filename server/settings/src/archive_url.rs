@@ -28,7 +28,12 @@ pub fn kind(url: &str) -> Result<Kind<'_>, String> {
         };
     }
     let path = url.strip_prefix("file://").unwrap_or(url);
+    // A misspelt URL, such as `s3:/bucket`, must not become a folder on the member's own disk.
+    let (first, rest) = path.split_once('/').unwrap_or((path, ""));
+    let is_misspelt =
+        first.contains(':') || (first.eq_ignore_ascii_case("s3") && rest.starts_with('/'));
     match path.is_empty()
+        || is_misspelt
         || path.contains("://")
         || (path.len() < url.len() && !path.starts_with('/'))
     {
@@ -49,8 +54,12 @@ mod tests {
         assert_eq!(kind("archive"), directory("archive"));
         assert_eq!(kind("s3://backups"), Ok(Kind::Bucket("backups", "")));
         assert_eq!(kind("s3://backups/a/b"), Ok(Kind::Bucket("backups", "a/b")));
-        for wrong in ["", "s3://", "s3:///a", "gs://bucket", "https://host/bucket", "file://host/a"]
-        {
+        assert_eq!(kind("./s3:/a"), directory("./s3:/a"));
+        let misspelt =
+            ["s3:/bucket", "s3:bucket", "s3//bucket", "S3://bucket", "file:/a", "host:/a"];
+        let others =
+            ["", "s3://", "s3:///a", "gs://bucket", "https://host/bucket", "file://host/a"];
+        for wrong in misspelt.into_iter().chain(others) {
             let why = kind(wrong).expect_err(wrong);
             assert!(why.contains("s3://bucket/folder"), "{why}");
         }

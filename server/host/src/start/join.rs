@@ -19,6 +19,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::join_all;
 use holdfast_core::api::response::Member;
 use holdfast_core::fencing::advice::Finding;
 use holdfast_core::id::{ClusterId, MemberId};
@@ -137,6 +138,18 @@ pub(super) async fn begin_on(
         }
     }
     Ok(founder(config))
+}
+
+/// Whether a peer has served the cluster that the flags describe. Only a majority can publish a
+/// member's client URLs.
+pub(super) async fn is_founded(config: &Config, network: &PeerNetwork<'_, impl Runtime>) -> bool {
+    let (_, cluster) = ids::of(config);
+    let others = config.initial_cluster.iter().filter(|member| member.name != config.name);
+    let urls = others.flat_map(|other| &other.peer_urls);
+    let rosters = join_all(urls.map(|url| ask(url, network, OPTIONAL_PATIENCE))).await;
+    rosters.iter().flatten().any(|roster| {
+        roster.cluster == cluster && roster.members.iter().any(|one| !one.client_urls.is_empty())
+    })
 }
 
 /// Checks that `--initial-cluster` has the advertised peer URLs for this member.

@@ -88,6 +88,19 @@ pub trait Machine: Copy + Send + 'static {
         cluster: ClusterId,
     ) -> Result<Catalog, String>;
 
+    /// Tests that the new cluster `cluster` can write its archive, and lists the archives of all
+    /// clusters at that URL. Call it within [`Machine::apart`].
+    ///
+    /// # Errors
+    /// The archive cannot be written or listed.
+    async fn probe_archive(
+        self,
+        flags: &ArchiveFlags,
+        cluster: ClusterId,
+    ) -> Result<Vec<Catalog>, String> {
+        Ok(vec![self.list_archive(flags, cluster).await?])
+    }
+
     /// Runs the member until an order or a fault ends it. All its tasks have ended afterwards.
     async fn serve(
         self,
@@ -178,6 +191,14 @@ impl Machine for RealMachine {
         cluster: ClusterId,
     ) -> Result<Catalog, String> {
         archive::survey(&flags.url, cluster).await
+    }
+
+    async fn probe_archive(
+        self,
+        flags: &ArchiveFlags,
+        cluster: ClusterId,
+    ) -> Result<Vec<Catalog>, String> {
+        archive::probe(flags, cluster).await
     }
 
     async fn serve(

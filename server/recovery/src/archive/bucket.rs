@@ -68,6 +68,11 @@ impl Bucket {
         let builder = settings.builder(name)?.with_retry(retry);
         let proxies = Proxies::read(|name| settings.text(name));
         let network = Arc::new(Network::new(settings.path("AWS_CA_BUNDLE"), proxies, stall));
+        let value = |key| builder.get_config_value(&key);
+        let endpoint = value(Key::S3Endpoint).or_else(|| value(Key::Endpoint));
+        let region = value(Key::Region).unwrap_or_else(|| "us-east-1".to_owned());
+        let endpoint = endpoint.unwrap_or_else(|| format!("https://s3.{region}.amazonaws.com"));
+        endpoint.parse().map_or(Ok(()), |endpoint| network.check(&endpoint))?;
         let client = |service| Client { network: network.clone(), service };
         // The S3 client reveals its chosen credential provider only once it is built. So a first
         // client is built just for that.

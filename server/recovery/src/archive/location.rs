@@ -8,7 +8,7 @@
 //! URL/CLUSTER/2/...      the same of the second timeline
 //! ```
 //!
-//! So several clusters may use one URL. [`holdfast_archive::name`] defines the names. An encrypted
+//! So several clusters can use one URL. [`holdfast_archive::name`] defines the names. An encrypted
 //! object has `.age` after its name.
 //!
 //! The environment variables of AWS's own tools configure the access to S3: `AWS_ACCESS_KEY_ID`,
@@ -130,6 +130,15 @@ impl ArchiveLocation {
         let found = listed.common_prefixes.iter();
         let found = found.filter_map(|path| Some((cluster(path)?, self.folder_at(path.clone()))));
         Ok(found.collect())
+    }
+
+    /// Writes an empty object, and removes it.
+    pub(super) async fn test_write(&self) -> Result<(), String> {
+        let path = self.folder.clone().join("write-test");
+        self.store.put(&path, Bytes::new().into()).await.map_err(|error| self.failed(&error))?;
+        // An archive also works in a store that refuses deletes, and its readers ignore the object.
+        drop(self.store.delete(&path).await);
+        Ok(())
     }
 
     fn cluster_of_directory(&self) -> Option<ClusterId> {

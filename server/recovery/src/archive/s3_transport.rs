@@ -145,6 +145,12 @@ impl Network {
         Network { ca_bundle, proxies, stall, tls: Mutex::new(None) }
     }
 
+    /// Checks the variables that requests to `endpoint` need. Sends nothing.
+    pub fn check(&self, endpoint: &Uri) -> Result<(), String> {
+        self.proxies.of(endpoint)?;
+        if is_secure(endpoint) { self.trust().map(drop) } else { Ok(()) }
+    }
+
     /// Sends a request, and waits for the head of the answer.
     async fn ask(
         &self,

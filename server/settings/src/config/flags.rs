@@ -359,6 +359,13 @@ pub const FLAGS: &[Flag] = &[
         "Maximum size of the archive in bytes. The oldest data is deleted first; 0 means no limit. Holdfast's own.",
     ),
     flag(
+        "archive-accept-empty",
+        Count,
+        Served,
+        "0",
+        "Founds an empty cluster although the archive has data. The refusal of the start names the value, which holds only once. Holdfast's own.",
+    ),
+    flag(
         "cert-file",
         Text,
         Served,

@@ -158,6 +158,7 @@ fn every_flag_of_etcd_is_recorded() {
         [
             "await-takeover",
             "accept-copy",
+            "archive-accept-empty",
             "metrics-key-names",
             "enable-console",
             "version",
