@@ -141,6 +141,7 @@ impl Rig {
             auto_compaction: None,
             hash_checks: HashChecks::default(),
             compaction_hashes: CompactionHashes::default(),
+            archive_failure: Default::default(),
             auth: AuthOptions::default(),
             answers: AnswerMemory::new(limits.answer_bytes_max),
             limits,

@@ -419,6 +419,7 @@ fn member_config(
         auto_compaction: config.auto_compaction,
         hash_checks: config.hash_checks,
         compaction_hashes: CompactionHashes::default(),
+        archive_failure: Default::default(),
         initial_corrupt_check: config.feature_gates.is_on("InitialCorruptCheck")
             && Engine::exists(disk)?,
         tls,

@@ -10,6 +10,7 @@
 //! with them, and the thread writes it. If that fails, the archiver tries again later, and clients
 //! notice nothing.
 
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use holdfast_archive::archiver::{Archiver, Counts, Done, Fork, Gap, Order, Pace, Question, Seen};
@@ -41,6 +42,25 @@ pub trait ArchiveStore {
     fn fingerprint(&self) -> Option<u64> {
         None
     }
+
+    /// Why the last failed request has failed, or why the store cannot be opened. It has no secrets.
+    fn last_error(&self) -> Option<String> {
+        None
+    }
+}
+
+/// Why the archive fails at present, for the answer to Status. All edges share it.
+#[derive(Clone, Debug, Default)]
+pub struct ArchiveFailure(Arc<Mutex<Option<String>>>);
+
+impl ArchiveFailure {
+    pub(crate) fn get(&self) -> Option<String> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn set(&self, failure: Option<String>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = failure;
+    }
 }
 
 pub struct ArchiveConfig {
@@ -58,6 +78,9 @@ pub struct Archive {
     timeline: Timeline,
     /// The most bytes of log files that are kept for the archive.
     waiting_bytes: u64,
+    /// Whether the store has ended an order, and so is open.
+    has_answered: bool,
+    failure: ArchiveFailure,
 }
 
 impl Archive {
@@ -66,7 +89,13 @@ impl Archive {
         let mut archiver = Archiver::new(cluster, before, config.retention, config.pace);
         archiver.encrypts(config.depot.fingerprint());
         let (store, waiting_bytes) = (config.depot, config.pace.waiting_bytes);
-        Archive { archiver, store, done: Vec::new(), timeline: Timeline::FIRST, waiting_bytes }
+        let (done, has_answered, failure) = Default::default();
+        let timeline = Timeline::FIRST;
+        Archive { archiver, store, done, timeline, waiting_bytes, has_answered, failure }
+    }
+
+    pub(crate) fn reporting_to(self, failure: ArchiveFailure) -> Archive {
+        Archive { failure, ..self }
     }
 
     /// Takes the results of a turn from the driver, and starts the work that is due. The driver's
@@ -159,6 +188,16 @@ impl Archive {
         self.start_orders(now, status, durable, state);
         self.warn_of_gap();
         self.warn_of_fork();
+        self.failure.set(self.present_failure(now));
+    }
+
+    fn present_failure(&self, now: Instant) -> Option<String> {
+        let is_failing = self.archiver.is_failing(now) || !self.has_answered;
+        if let Some(error) = is_failing.then(|| self.store.last_error()).flatten() {
+            return Some(format!("the archive cannot be written: {error}"));
+        }
+        let lag = || format!("the archive has lacked changes for {} s", self.lag(now).as_secs());
+        self.archiver.is_late(now).then(lag)
     }
 
     fn start_orders(
@@ -170,6 +209,7 @@ impl Archive {
     ) {
         self.archiver.leads(status.role == Role::Leader, status.last.index);
         self.store.take_done(&mut self.done);
+        self.has_answered |= !self.done.is_empty();
         self.done.drain(..).for_each(|done| self.archiver.done(now, done));
         if now < self.archiver.deadline() {
             return;

@@ -15,6 +15,7 @@ use holdfast_net::runtime::Runtime;
 use holdfast_net::wire::{Origin, WireLimits};
 use holdfast_tls::MemberTls;
 
+use crate::archive::ArchiveFailure;
 use crate::auth::AuthOptions;
 use crate::driver::recovery::BootConfig;
 use crate::edge::{EdgeConfig, HashChecks, WriteMemory};
@@ -54,6 +55,7 @@ pub struct MemberConfig {
     pub progress_interval: Duration,
     /// The quota that Status reports.
     pub quota: i64,
+    pub archive_failure: ArchiveFailure,
     pub auto_compaction: Option<AutoCompaction>,
     pub hash_checks: HashChecks,
     /// The hashes of the last compactions, shared by all edges.
@@ -105,6 +107,7 @@ pub(crate) fn edge_config(
         limits,
         seed: own_seed,
         quota: config.quota,
+        archive_failure: config.archive_failure.clone(),
         auto_compaction: config.auto_compaction.filter(|_| number == 0),
         hash_checks: if number == 0 { config.hash_checks } else { HashChecks::default() },
         compaction_hashes: config.compaction_hashes.clone(),
@@ -202,6 +205,7 @@ mod tests {
             auto_compaction: Some(AutoCompaction::Revisions(10)),
             hash_checks: HashChecks { every: Some(period), compactions_every: Some(period) },
             compaction_hashes: CompactionHashes::default(),
+            archive_failure: Default::default(),
             initial_corrupt_check: false,
             auth: AuthOptions::default(),
             answers: AnswerMemory::new(1 << 20),

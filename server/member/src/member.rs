@@ -154,6 +154,7 @@ impl<R: Runtime> Member<R> {
             services_config(&config, &runtime, streams.clone(), ring, reports),
         )));
         let archive = disks.archive.take().map(|it| Archive::new(it, cluster, &state.mark()));
+        let archive = archive.map(|it| it.reporting_to(config.archive_failure.clone()));
         let spans = config.spans.clone().map(|sink| Spans::new(sink, config.boot.seed, &streams));
         let member = Member {
             services: Traced::around(spans.as_ref(), &streams, sessions.clone()),

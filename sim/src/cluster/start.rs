@@ -216,6 +216,7 @@ fn edge_config(config: &BootConfig, place: usize, answers: &AnswerMemory) -> Edg
         auto_compaction: None,
         hash_checks: HashChecks::default(),
         compaction_hashes: CompactionHashes::default(),
+        archive_failure: Default::default(),
         auth: auth_options(),
         answers: answers.clone(),
         writes: WriteMemory::default(),

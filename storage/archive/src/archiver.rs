@@ -247,6 +247,18 @@ impl Archiver {
         }
     }
 
+    /// Whether the last attempt has failed to read or write something that is still needed.
+    pub fn is_failing(&self, now: Instant) -> bool {
+        self.failures > 0 || (self.save_failures > 0 && self.is_base_due(now))
+    }
+
+    /// Whether the archive has long lacked data, as when a request never ends. A large snapshot may
+    /// take any time.
+    pub fn is_late(&self, now: Instant) -> bool {
+        let is_late = |since| now.since(since) >= self.pace.late;
+        self.saving.is_none() && self.lacks_since().is_some_and(is_late)
+    }
+
     /// Takes the gap that was found since the last call.
     pub fn take_gap(&mut self) -> Option<Gap> {
         self.unreported_gap.take()

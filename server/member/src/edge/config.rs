@@ -8,6 +8,7 @@ use holdfast_core::support::answer_memory::AnswerMemory;
 use holdfast_core::watch::HubOptions;
 
 use super::{HashChecks, WriteMemory};
+use crate::archive::ArchiveFailure;
 use crate::auth::AuthOptions;
 
 #[derive(Clone, Debug)]
@@ -22,6 +23,7 @@ pub struct EdgeConfig {
     pub seed: u64,
     /// The quota that Status reports, in bytes.
     pub quota: i64,
+    pub archive_failure: ArchiveFailure,
     pub auto_compaction: Option<AutoCompaction>,
     pub hash_checks: HashChecks,
     pub compaction_hashes: CompactionHashes,

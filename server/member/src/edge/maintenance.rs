@@ -10,9 +10,10 @@ use holdfast_core::api::response::Alarm;
 use holdfast_core::id::MemberId;
 use holdfast_core::machine;
 
+use super::EdgeConfig;
 use super::state::MemberState;
 
-pub(super) fn status(state: &MemberState, quota: i64) -> StatusAnswer {
+pub(super) fn status(state: &MemberState, config: &EdgeConfig) -> StatusAnswer {
     let (snapshot, status) = (state.snapshot(), state.status());
     let stored = i64::try_from(reported_size(machine::stored_bytes(snapshot))).unwrap_or(i64::MAX);
     let mut errors = match status.leader {
@@ -22,8 +23,9 @@ pub(super) fn status(state: &MemberState, quota: i64) -> StatusAnswer {
     errors.extend(status.fence.map(|finding| format!("fenced: {}", finding.message())));
     errors.extend(status.withdrawal.map(|withdrawal| withdrawal.message()));
     errors.extend(machine::alarms(snapshot).iter().map(Alarm::to_string));
+    errors.extend(config.archive_failure.get());
     // Both sizes are equal: compaction frees space at once, so a defragmentation would gain nothing.
-    StatusAnswer { status, db_size: stored, db_size_in_use: stored, quota, errors }
+    StatusAnswer { status, db_size: stored, db_size_in_use: stored, quota: config.quota, errors }
 }
 
 /// The size of the store in Status and in the metrics. An empty store reports one record's

@@ -105,6 +105,7 @@ impl Rig {
             auto_compaction: None,
             hash_checks,
             compaction_hashes: CompactionHashes::default(),
+            archive_failure: Default::default(),
             auth: AuthOptions::default(),
         };
         let (events, inbox, now) = (Vec::new(), Vec::new(), Instant(1_000_000_000));

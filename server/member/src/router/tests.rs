@@ -76,6 +76,7 @@ fn config(edge: usize, bounds: MailboxBounds) -> EdgeConfig {
         auto_compaction: None,
         hash_checks: HashChecks::default(),
         compaction_hashes: CompactionHashes::default(),
+        archive_failure: Default::default(),
         auth: AuthOptions { tokens_max: bounds.tokens_max, ..AuthOptions::default() },
     }
 }

@@ -34,6 +34,7 @@ use holdfast_net::runtime::Runtime;
 use holdfast_net::runtime::thread::OwnedThread;
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
 use holdfast_storage::snapshot::Snapshot;
+use holdfast_tls::secrets::hidden;
 use object_store::buffered::BufWriter;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -66,10 +67,20 @@ type Job = (Order, Option<Snapshot>);
 
 type Finished = Arc<Mutex<Vec<Done>>>;
 
+#[derive(Clone, Default)]
+struct LastError(Arc<Mutex<Option<String>>>);
+
+impl LastError {
+    fn set(&self, error: &str) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(hidden(error).into_owned());
+    }
+}
+
 pub struct Uploader {
     orders: UnboundedSender<Job>,
     done: Finished,
     fingerprint: Option<u64>,
+    error: LastError,
     /// The last field, because the thread ends only when `orders` is dropped.
     _thread: OwnedThread,
 }
@@ -85,6 +96,8 @@ impl Uploader {
         let done = Finished::default();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let (shared, fingerprint) = (done.clone(), keys.as_ref().map(PublicKeys::fingerprint));
+        let error = LastError::default();
+        let last_error = error.clone();
         let run = move || {
             holdfast_storage::seccomp::lower_priority(PRIORITY);
             runtime.block_on(async {
@@ -96,29 +109,43 @@ impl Uploader {
                 };
                 let folder = tokio::select! {
                     biased;
-                    folder = wait_for(open) => folder,
+                    folder = wait_for(open, &last_error, &wake) => folder,
                     // The channel is closed, so the member has stopped.
                     () = gather => return,
                 };
                 let (fails, lacks_keys) = Default::default();
-                let work = Work { folder, keys, lacks_keys, done: shared, wake, fails };
+                let work = Work { folder, keys, lacks_keys, done: shared, wake, fails, last_error };
                 Arc::new(work).run(early, taken).await;
             });
             drop(runtime);
             holdfast_net::runtime::aside::finish(SHUTDOWN);
         };
-        Ok(Uploader { orders, done, fingerprint, _thread: OwnedThread::spawn("archive", run)? })
+        Ok(Uploader {
+            orders,
+            done,
+            fingerprint,
+            error,
+            _thread: OwnedThread::spawn("archive", run)?,
+        })
     }
 }
 
 /// Opens the archive, however long that takes. Meanwhile the member serves clients.
-async fn wait_for(open: impl Fn() -> Result<Folder, String>) -> Folder {
+async fn wait_for(
+    open: impl Fn() -> Result<Folder, String>,
+    last_error: &LastError,
+    wake: &ThreadWake,
+) -> Folder {
     let mut is_told = false;
     loop {
-        match open() {
+        let error = match open() {
             Ok(folder) => return folder,
-            Err(error) if !is_told => warn!(error, "the archive cannot be reached yet"),
-            Err(_) => {}
+            Err(error) => error,
+        };
+        last_error.set(&error);
+        wake();
+        if !is_told {
+            warn!(error, "the archive cannot be reached yet");
         }
         is_told = true;
         tokio::time::sleep(RETRY).await;
@@ -145,6 +172,10 @@ impl ArchiveStore for Uploader {
     fn fingerprint(&self) -> Option<u64> {
         self.fingerprint
     }
+
+    fn last_error(&self) -> Option<String> {
+        self.error.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
 }
 
 struct Work {
@@ -156,6 +187,7 @@ struct Work {
     wake: ThreadWake,
     /// Whether the last request has failed, for each topic.
     fails: [AtomicBool; 4],
+    last_error: LastError,
 }
 
 /// A kind of request that can fail while the other kinds work.
@@ -324,6 +356,6 @@ impl Work {
             Ok(_) if failed => info!("{recovery}"),
             _ => {}
         }
-        result.map_err(drop)
+        result.map_err(|error| self.last_error.set(&error))
     }
 }

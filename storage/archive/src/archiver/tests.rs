@@ -305,6 +305,23 @@ fn entries_that_the_log_cannot_keep_become_a_gap_and_a_snapshot_ends_it() {
 }
 
 #[test]
+fn a_member_counts_as_failing_only_until_the_archive_works_again() {
+    let mut place = archived();
+    let mut members = [Member::new(0, &place), Member::new(0, &place)];
+    for fails in [false, true, false] {
+        for _ in 0..30 {
+            place.seconds += 1;
+            place.append(2);
+            for (member, leads) in members.iter_mut().zip([true, false]) {
+                member.turn(&mut place, leads, &mut || (fails, false));
+            }
+        }
+        assert!(members.iter().all(|member| member.archiver.is_failing(place.now()) == fails));
+        assert_eq!(members[0].archiver.is_late(place.now()), fails);
+    }
+}
+
+#[test]
 fn a_follower_writes_what_the_leader_cannot() {
     let mut place = Place::default();
     place.append(1);

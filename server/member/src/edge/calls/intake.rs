@@ -298,7 +298,7 @@ impl Intake<'_> {
 
     fn answer_status(&mut self, call: StreamId, by: &Credential) {
         if self.may(call, by, Act::Identified) {
-            let body = AnswerBody::Status(maintenance::status(self.state, self.config.quota));
+            let body = AnswerBody::Status(maintenance::status(self.state, self.config));
             self.calls.answers.answer(call, self.state.source().header, body);
         }
     }

@@ -102,6 +102,7 @@ impl Rig {
             auto_compaction: None,
             hash_checks: HashChecks::default(),
             compaction_hashes: CompactionHashes::default(),
+            archive_failure: Default::default(),
             auth,
         };
         let verified = Rc::new(Cell::new(0));
