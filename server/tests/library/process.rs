@@ -121,8 +121,12 @@ async fn with_every_thread(driver: &str, end: &str) -> Outcome {
     let folder = tempfile::tempdir().expect("a folder");
     let collector = TcpListener::bind(FREE_PORT).expect("a free port");
     // In one run a file blocks the archive's path, so the archive's thread is still waiting to open it.
-    fs::write(folder.path().join("file"), "").expect("it is written");
-    let archive = folder.path().join(if end == "kill" { "file/archive" } else { "archive" });
+    // Only a member with data starts then.
+    let archive = folder.path().join("archive");
+    if end == "kill" {
+        fs::write(&archive, "").expect("it is written");
+        Member::start(flags(&[]).data_dir(folder.path().join("data"))).await?.stop().await?;
+    }
     let config = flags(&[
         &format!("--disk-driver={driver}"),
         &format!("--archive-url={}", archive.display()),

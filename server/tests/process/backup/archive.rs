@@ -13,11 +13,13 @@ use serde_json::Value;
 use super::revisions::revision;
 use crate::rig::{Server, ctl, has_all, http_get, run, scratch, util};
 
+mod founding;
+mod keys;
 mod mistakes;
 mod queue;
 
 /// All keys with their revisions, versions and leases.
-fn keys(server: &Server, flags: &[&str]) -> Value {
+fn all_keys(server: &Server, flags: &[&str]) -> Value {
     let text = ctl(server, &[&["get", "", "--prefix", "-w", "json"], flags].concat());
     let mut answer: Value = serde_json::from_str(&text).expect("it is JSON");
     answer["kvs"].take()
@@ -33,6 +35,24 @@ fn await_revision(from: &[&str], revision: i64) {
         assert!(start.elapsed() < Duration::from_secs(30), "no{wanted}{listed}");
         std::thread::sleep(Duration::from_millis(100));
     }
+}
+
+pub(super) fn await_status(server: &Server, is_wanted: impl Fn(&str) -> bool) {
+    let start = Instant::now();
+    loop {
+        let status = ctl(server, &["endpoint", "status"]);
+        if is_wanted(&status) {
+            return;
+        }
+        assert!(start.elapsed() < Duration::from_secs(45), "{status}");
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+/// The output of a command of `util snapshot` with `-w json`.
+fn json_of(args: &[&str]) -> Value {
+    let (_, said) = run("util", &[&["snapshot", "-w", "json"], args].concat());
+    serde_json::from_str(said.lines().next().unwrap_or_default()).expect(&said)
 }
 
 /// Starts a member with the data restored to a point in time.
@@ -73,14 +93,18 @@ async fn every_revision_can_be_restored() {
     for revision in ["3", "4", "6"] {
         let moment = ["--to-revision", revision];
         let new = restored("archive-target", &from, &moment).await;
-        assert_eq!(keys(&new, &[]), keys(&server, &["--rev", revision]), "at revision {revision}");
+        assert_eq!(
+            all_keys(&new, &[]),
+            all_keys(&server, &["--rev", revision]),
+            "at revision {revision}"
+        );
         assert_eq!(ctl(&new, &["lease", "list"]), leases);
         let (_, old) =
             run("ctl", &["--endpoints", &new.layout.client_url(0), "get", "a", "--rev=7"]);
         assert!(old.contains("has been compacted"), "clients start over: {old}");
     }
     let newest = restored("archive-newest", &from, &[]).await;
-    assert_eq!(keys(&newest, &[]), keys(&server, &[]));
+    assert_eq!(all_keys(&newest, &[]), all_keys(&server, &[]));
 
     let proof = util(&[
         "snapshot",
@@ -254,10 +278,14 @@ async fn a_member_serves_while_its_archive_fails() {
     ctl(&server, &["put", "a", "1"]);
     let page = http_get(server.layout.ports[0].0, "/metrics");
     assert!(!page.contains("\nholdfast_archive_lag_seconds 0\n"), "{page}");
+    await_status(&server, |status| status.contains("the archive cannot be written: "));
     server.kill();
     fs::remove_dir_all(&url).expect("it is ours");
     fs::write(&url, "no directory").expect("is written");
     server.restart().await;
     server.says("the archive cannot be reached yet").await;
     ctl(&server, &["put", "a", "2"]);
+    await_status(&server, |status| status.contains("the archive cannot be written: cannot make"));
+    fs::remove_file(&url).expect("it is ours");
+    await_status(&server, |status| !status.contains("archive"));
 }

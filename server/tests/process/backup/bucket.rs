@@ -12,7 +12,7 @@ use holdfast_tls::suites::Protocol;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
-use crate::rig::{Server, binary, ctl, scratch};
+use crate::rig::{Server, binary, ctl, has_all, scratch};
 
 /// The error that a tool prints when it has reached the bucket and found it empty.
 const REACHED: &str = "no archive found";
@@ -88,15 +88,37 @@ fn whitespace_around_a_variable_is_trimmed_and_an_invalid_variable_is_named() {
 
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
-async fn a_member_serves_and_warns_if_a_variable_is_wrong() {
+async fn a_wrong_variable_refuses_each_start_and_a_failing_bucket_only_the_first() {
     let mut server = Server::prepare("bucket", &["--archive-url=s3://bucket/a"]);
-    let mut command = Command::new(binary());
-    let variables = mock_s3::variables(&empty_bucket(), &[("AWS_REGION", "one\ntwo")]);
-    command.args(server.layout.arguments(0)).env_clear().envs(variables);
-    server.start_as(0, &mut command);
-    server.says("AWS_REGION has a line end").await;
+    let start = |server: &mut Server, endpoint: &str, changes: &[(&str, &str)]| {
+        let mut command = Command::new(binary());
+        command.args(server.layout.arguments(0));
+        server.start_as(0, command.env_clear().envs(mock_s3::variables(endpoint, changes)));
+    };
+    let read_only = mock_s3::serve(|head, stream| match head.starts_with("GET") {
+        true => answer(head, stream, 200, EMPTY),
+        false => answer(head, stream, 403, "<Error><Code>AccessDenied</Code></Error>"),
+    });
+    let (plain, secure) = (format!("http://{read_only}"), format!("https://{read_only}"));
+    start(&mut server, &plain, &[]);
+    has_all(&server.ends(0, 1), &["cannot found a cluster", "AccessDenied"]);
+
+    let archive = server.layout.flags.pop().expect("it was given");
+    server.restart().await;
+    server.stop().await;
+    server.layout.flags.push(archive);
+    for (endpoint, name, value) in [
+        (&plain, "AWS_REGION", "one\ntwo"),
+        (&plain, "HTTP_PROXY", "socks5://127.0.0.1:1"),
+        (&secure, "AWS_CA_BUNDLE", "/no/such.pem"),
+    ] {
+        start(&mut server, endpoint, &[(name, value)]);
+        has_all(&server.ends(0, 1), &["cannot open the archive", name]);
+    }
+    start(&mut server, &plain, &[]);
     server.answers().await;
     assert_eq!(ctl(&server, &["put", "a", "1"]), "OK\n");
+    super::archive::await_status(&server, |status| status.contains("AccessDenied"));
 }
 
 #[test]

@@ -1,12 +1,14 @@
-//! Tests that a rolled-back or an empty member spoils no restore from its archive.
+//! Tests that a rolled-back member, an empty one or a restored copy spoils no restore from its archive.
 
 use std::fs;
 use std::io::Read;
 use std::path::Path;
 use std::process::Command;
 
+use serde_json::json;
+
 use super::queue::Place;
-use super::restored;
+use super::{json_of, moment, restored};
 use crate::rig::{Server, ctl, has_all, run, util};
 
 fn keys(server: &Server) -> String {
@@ -68,6 +70,8 @@ async fn a_member_that_starts_empty_does_not_hide_the_data() {
     ctl(&server, &["put", "b", "1"]);
     server.stop().await;
     fs::remove_dir_all(server.layout.data_dir(0)).expect("it is ours");
+    has_all(&server.refuses(), &["the archive has revision 3", "--archive-accept-empty=1"]);
+    server.layout.flags.push("--archive-accept-empty=1".to_owned());
     server.restart().await;
     ctl(&server, &["put", "new", "1"]);
     server.says("If the cluster has started empty by mistake").await;
@@ -78,6 +82,45 @@ async fn a_member_that_starts_empty_does_not_hide_the_data() {
             restored("archive-chosen", &["--from", &place.url], &["--timeline", timeline]).await;
         assert_eq!(keys(&new), wanted);
     }
+    fs::remove_dir_all(server.layout.data_dir(0)).expect("it is ours");
+    has_all(&server.refuses(), &["--archive-accept-empty=2"]);
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
+async fn a_test_of_a_restore_does_not_hide_the_original_cluster() {
+    let place = Place::new("archive-drill");
+    let from = ["--from", &place.url];
+    let mut original = place.member("archive-original").await;
+    ctl(&original, &["put", "before", "1"]);
+    place.awaits(2);
+    // The copy gets the cluster id of the original, and listens at other ports.
+    let mut copy = Server::prepare("archive-copy", &["--archive-url", &place.url]);
+    let data_dir = format!("--data-dir={}", copy.layout.data_dir(0).display());
+    let identity = original.identity(0);
+    let identity = identity.iter().map(String::as_str);
+    let restore = ["snapshot", "restore"].into_iter().chain(from).chain(identity);
+    util(&restore.chain([&*data_dir]).collect::<Vec<_>>());
+    copy.restart().await;
+    let has_begun = || (place.list().matches("revisions ").count() == 2).then_some(());
+    copy.blocking_wait_until(0, has_begun).expect("the copy writes a timeline");
+    ctl(&original, &["put", "later", "1"]);
+    let time = moment();
+    original.stop().await;
+    ctl(&copy, &["put", "test", "1"]);
+    copy.stop().await;
+
+    let choice = "choose --timeline 1 or --timeline 2";
+    has_all(&refusal(&place), &["at the same time", choice]);
+    let unused = format!("--data-dir={}", place.scratch.path().join("unused").display());
+    let at_time = [&["snapshot", "restore", &unused, "--to-time", &time], &from[..]].concat();
+    has_all(&run("util", &at_time).1, &[choice]);
+    let new = restored("archive-meant", &from, &["--timeline", "1"]).await;
+    assert_eq!(keys(&new), "before later");
+    let listed = json_of(&["list", from[0], from[1]]);
+    assert_eq!(listed["timelines"][0]["concurrentTimelines"], json!([2]), "{listed}");
+    let verified = json_of(&["verify", from[0], from[1]]);
+    assert_eq!([0, 1].map(|at| verified["snapshots"][at]["timeline"].as_u64()), [1, 2].map(Some));
 }
 
 /// The fixture has format 1. Its member wrote `first`, restarted, wrote `undone`, was rolled back to

@@ -67,7 +67,7 @@ impl Place {
     }
 
     /// A folder of the first timeline.
-    fn folder(&self, name: &str) -> PathBuf {
+    pub fn folder(&self, name: &str) -> PathBuf {
         let mut clusters = fs::read_dir(&self.url).expect("it is there");
         clusters.next().expect("there is one").expect("is read").path().join(name)
     }
