@@ -56,7 +56,7 @@ pub(crate) fn clear(layout: &Layout, wal_dir: Option<&Path>) -> Result<(), Cause
         inside.iter().all(|file| file.ends_with("lock") || file.ends_with("restored.new"));
     let wal_dir = wal_dir.filter(|log| usual_log.is_symlink() || !are_same(log, &usual_log));
     let log = wal_dir.map_or(Ok(Vec::new()), names)?;
-    if !(is_early || is_interrupted(member)?)
+    if !(is_early || is_unused(member, &log)? || is_interrupted(member)?)
         || !has_only_own_files(member)?
         || !wal_dir.map_or(Ok(true), |folder| is_own_log(member, folder))?
     {
@@ -71,6 +71,15 @@ pub(crate) fn clear(layout: &Layout, wal_dir: Option<&Path>) -> Result<(), Cause
         let _ = fs::remove_dir(log);
     }
     Ok(())
+}
+
+/// Whether a start has made these folders, and was refused before it wrote a state or a log. Its
+/// refusal may ask for a restore. `log` has the files in `--wal-dir`.
+fn is_unused(member: &Path, log: &[PathBuf]) -> Result<bool, Cause> {
+    Ok(are_among(&names(member)?, &["lock", "snap", "wal", ID])
+        && names(&member.join(DATABASE)).is_ok_and(|files| are_among(&files, &["README"]))
+        && names(&member.join("wal")).is_ok_and(|files| are_among(&files, &BEFORE_LOG))
+        && are_among(log, &BEFORE_LOG))
 }
 
 fn has_only_own_files(member: &Path) -> Result<bool, Cause> {

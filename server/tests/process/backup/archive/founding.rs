@@ -9,11 +9,19 @@ use crate::rig::{Cluster, Server, binary, ctl, has_all};
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn an_empty_member_prints_the_restore_of_its_archive() {
+    for has_wal_dir in [false, true] {
+        restore_after_refusal(has_wal_dir).await;
+    }
+}
+
+async fn restore_after_refusal(has_wal_dir: bool) {
     let place = Place::new("archive-full");
     let mut server = place.member("archive-wiped").await;
     ctl(&server, &["put", "a", "1"]);
     server.stop().await;
     fs::remove_dir_all(server.layout.data_dir(0)).expect("it is ours");
+    let wal_dir = format!("--wal-dir={}", place.scratch.path().join("log").display());
+    server.layout.flags.extend(has_wal_dir.then_some(wal_dir));
     let listed = place.list();
     for flag in ["--initial-cluster-token=another", "--auto-replace", "--force-new-cluster"] {
         server.layout.flags.push(flag.to_owned());
