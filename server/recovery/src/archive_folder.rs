@@ -13,7 +13,7 @@ use holdfast_settings::archive_url::{Kind, kind};
 use holdfast_settings::config::{ArchiveFlags, Config};
 
 use crate::datadir::cause::unfit;
-use crate::import::several::quoted;
+use crate::shell::quoted;
 
 /// Refuses to begin a new member in the folder of an archive. Changes nothing.
 ///

@@ -50,7 +50,7 @@ use crate::datadir::origin::{self, DONE, NOTE};
 use crate::datadir::volumes::Volumes;
 use crate::restore::log::{MembersAfter, Replay};
 
-pub(crate) mod several;
+mod several;
 
 /// The pause between two log lines about the progress.
 const TELL_AGAIN: Duration = Duration::from_secs(5);

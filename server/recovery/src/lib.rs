@@ -15,3 +15,4 @@ mod old_paths;
 pub mod restore;
 #[cfg(test)]
 mod scratch;
+mod shell;

@@ -8,6 +8,8 @@ use std::path::Path;
 use holdfast_core::api::response::Member;
 use holdfast_member::identity::Hex;
 
+use crate::shell::quoted;
+
 /// Says why the data is not imported, and how to move all members. `last` is index and term of
 /// the log's last entry.
 pub fn advice(data_dir: &Path, members: &[Member], last: (u64, u64)) -> String {
@@ -45,15 +47,6 @@ pub fn advice(data_dir: &Path, members: &[Member], last: (u64, u64)) -> String {
 /// The member's name, or its id if it has never started and so has no name.
 fn name(member: &Member) -> String {
     if member.name.is_empty() { Hex::from(member.id).to_string() } else { member.name.clone() }
-}
-
-/// The word, quoted for a shell if necessary.
-pub(crate) fn quoted(word: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/.:,=-_[]@%+".contains(&byte);
-    match !word.is_empty() && word.bytes().all(is_plain) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
-    }
 }
 
 #[cfg(test)]
