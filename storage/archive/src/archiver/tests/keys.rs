@@ -95,7 +95,7 @@ fn a_leader_writes_a_snapshot_after_a_follower_with_other_keys_has_stood_in() {
         sealed.turn(&mut leader, 2, true, true);
         sealed.turn(&mut follower, 1, false, false);
     }
-    assert!(sealed.restored_by(1) > sealed.restored_by(2));
+    assert!(sealed.keys.values().any(|keys| *keys == 1), "the follower has written");
     (0..2).for_each(|_| sealed.lead(&mut leader, 2));
     assert_eq!(sealed.restored_by(2), Some(sealed.place.log.len()));
 }

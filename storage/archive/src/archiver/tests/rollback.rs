@@ -92,6 +92,7 @@ fn a_log_that_begins_right_after_the_archive_does_not_continue_it() {
             log: place.log.clone(),
             objects: place.objects.clone(),
             owners: place.owners.clone(),
+            begun: place.begun.clone(),
             ..place
         };
         let mut member = Member { purged: 10, ..Member::new(checkpoint, &place) };
