@@ -57,7 +57,7 @@ pub struct Limits {
     /// from memory within half of this time, and unused pieces of cached lists within a fifth.
     #[doc(hidden)]
     pub ageing_period: Duration,
-    /// The minimum unsaved bytes for a checkpoint after `ageing_period`. Fewer are not worth a checkpoint.
+    /// The minimum unsaved bytes for a checkpoint after `ageing_period`. Fewer wait longer.
     #[doc(hidden)]
     pub aged_unsaved_bytes: u64,
     /// A checkpoint frees unreadable records once they take this many bytes on disk, or a third of

@@ -31,6 +31,8 @@ pub struct Status {
     /// the bytes of records that no checkpoint contains yet.
     pub unsaved_bytes: u64,
     pub saving: bool,
+    /// The last entry of the checkpoint that was begun last.
+    pub saved: Index,
     #[doc(hidden)]
     pub fence: Option<Finding>,
     /// Whether the member is fenced, and still lets root save its data.
@@ -47,10 +49,6 @@ pub struct Status {
     pub may_accuse: bool,
 }
 
-/// A stopping member first makes a checkpoint if at least this many bytes of log follow the
-/// previous one. A restart replays this much within milliseconds.
-pub(crate) const REPLAYED_BYTES: u64 = 1 << 20;
-
 impl Status {
     /// The error for all client calls, if the member is fenced or has withdrawn.
     #[doc(hidden)]
@@ -61,8 +59,8 @@ impl Status {
         }))
     }
 
-    /// Whether a start from this state would have little to replay.
-    pub fn is_saved(&self) -> bool {
-        !self.saving && self.unsaved_bytes < REPLAYED_BYTES
+    /// Whether no checkpoint is under way, and none is needed for the entries up to `index`.
+    pub fn has_saved(&self, index: Index) -> bool {
+        !self.saving && (self.unsaved_bytes == 0 || self.saved >= index)
     }
 }

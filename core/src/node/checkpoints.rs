@@ -146,6 +146,10 @@ impl Checkpoints {
         self.is_under_way
     }
 
+    pub fn ordered(&self) -> Index {
+        self.ordered
+    }
+
     /// Bytes of log that a restart would have to replay.
     pub fn log_bytes(&self) -> u64 {
         self.log_bytes

@@ -75,6 +75,7 @@ impl Node {
             pending: self.requests.len(),
             unsaved_bytes: self.replay_bytes(),
             saving: self.checkpoints.is_under_way(),
+            saved: self.checkpoints.ordered(),
             fence: self.fencing.fence(),
             offers_rescue: self.fencing.offers_rescue(self.applier.published(), &self.raft),
             withdrawal: self.health.withdrawal,

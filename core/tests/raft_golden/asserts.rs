@@ -107,19 +107,12 @@ fn a_member_that_is_about_to_stop_saves_what_a_start_would_have_to_replay() {
     let mut cluster = Cluster::new(1);
     let member = MemberId(1);
     cluster.put(member, "a").expect("a lone member can put");
-    cluster.ask(member, Ask::TransferLeadership).expect("it is asked");
-    cluster.0.run(Duration::from_secs(1));
-    let little = cluster.status(member);
-    assert!(
-        little.is_saved() && little.unsaved_bytes > 0,
-        "a checkpoint is not worth it: {little:?}"
-    );
-    cluster.put_value(member, "a", vec![b'v'; 1 << 20].into()).expect("it fits");
-    assert!(!cluster.status(member).is_saved());
+    let put = cluster.status(member).commit;
+    assert!(!cluster.status(member).has_saved(put));
     cluster.ask(member, Ask::TransferLeadership).expect("it is asked");
     cluster.0.run(Duration::from_secs(1));
     let saved = cluster.status(member);
-    assert!(saved.is_saved() && saved.unsaved_bytes == 0, "{saved:?}");
+    assert!(saved.has_saved(put) && saved.unsaved_bytes == 0, "{saved:?}");
 }
 
 #[test]

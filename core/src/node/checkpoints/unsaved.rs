@@ -22,7 +22,8 @@
 //!
 //! A member with few writes would keep megabytes for a long time. So a checkpoint also follows when
 //! [`Limits::aged_unsaved_bytes`] have waited for [`Limits::ageing_period`]. The same number of replaced or
-//! deleted bytes is enough, because the cache drops such values only after a checkpoint.
+//! deleted bytes is enough, because the cache drops such values only after a checkpoint. Fewer bytes
+//! wait six periods, which bounds what a copy of the checkpoint without the log lacks.
 //!
 //! Laws:
 //!  1. Nothing waits for a checkpoint that cannot be written. The member then applies its log beyond
@@ -48,6 +49,9 @@ use crate::node::requests::held::HeldWrites;
 use crate::raft::duties::Duty;
 use crate::time::Instant;
 
+/// Even a single unsaved byte gets a checkpoint after this many ageing periods.
+const PERIODS_MAX: u32 = 6;
+
 /// A member's unsaved bytes, and the writes that are held back until these bytes decrease.
 #[derive(Debug)]
 pub(in crate::node) struct Unsaved {
@@ -60,6 +64,8 @@ pub(in crate::node) struct Unsaved {
     replaced: Option<(u64, u64)>,
     /// Since when the unsaved bytes, not counting `saving`, have been enough for a checkpoint.
     waiting_since: Option<Instant>,
+    /// Since when there have been any such bytes.
+    oldest: Option<Instant>,
     /// After a failed checkpoint, the earliest time at which unsaved bytes may trigger the next one.
     retry_from: Option<Instant>,
     /// Writes that wait until [`Unsaved::release`].
@@ -114,6 +120,7 @@ impl Unsaved {
             saving: 0,
             replaced: None,
             waiting_since: None,
+            oldest: None,
             retry_from: None,
             held: HeldWrites::default(),
             held_until: None,
@@ -138,10 +145,16 @@ impl Unsaved {
         let saved = self.replaced.map_or(replaced, |(_, saved)| saved);
         self.replaced = Some((replaced, saved));
         let waiting = self.bytes_to_save().saturating_sub(self.saving);
-        waiting > 0
-            && waiting.max(replaced.saturating_sub(saved))
-                >= limits.aged_unsaved_bytes.max(index_bytes)
-            && now.since(*self.waiting_since.get_or_insert(now)) >= limits.ageing_period
+        if waiting == 0 {
+            return false;
+        }
+        let bytes = waiting.max(replaced.saturating_sub(saved));
+        let age = |since: &mut Option<Instant>| now.since(*since.get_or_insert(now));
+        let is_overdue = age(&mut self.oldest) / PERIODS_MAX >= limits.ageing_period;
+        bytes >= index_bytes
+            && (is_overdue
+                || bytes >= limits.aged_unsaved_bytes
+                    && age(&mut self.waiting_since) >= limits.ageing_period)
     }
 
     /// The bytes that a member should save before it stops. 0 if the last checkpoint has failed, so
@@ -156,7 +169,7 @@ impl Unsaved {
 
     /// A checkpoint of all applied entries begins.
     pub fn ordered(&mut self) {
-        (self.saving, self.waiting_since) = (self.bytes, None);
+        (self.saving, self.waiting_since, self.oldest) = (self.bytes, None, None);
         self.replaced = self.replaced.map(|(seen, _)| (seen, seen));
     }
 

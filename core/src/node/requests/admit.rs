@@ -7,7 +7,6 @@ use super::by_sequence::OpenRequest;
 use crate::api::rejection::Rejection;
 use crate::api::request::{Ask, Op, Request};
 use crate::api::response::{Body, Response};
-use crate::api::status::REPLAYED_BYTES;
 use crate::entry::command::Command;
 use crate::id::{Index, RequestId, Revision};
 use crate::node::fact::Fact;
@@ -155,7 +154,7 @@ impl Node {
     }
 
     /// Gives the leadership to the member that `ask` names, or to one that is up to date. A member
-    /// that is about to stop also saves its state if a restart would otherwise replay much.
+    /// that is about to stop also saves its state, because a backup may copy the checkpoint alone.
     fn hand_over(&mut self, now: Instant, ask: &Ask) {
         if let Ask::MoveLeader { to } = ask {
             let node = NodeContext::new(now, &self.config, &self.raft);
@@ -163,7 +162,7 @@ impl Node {
         }
         self.proposer.propose_gathered(&mut self.raft);
         self.raft.abdicate(Index(0));
-        if self.replay_bytes() >= REPLAYED_BYTES {
+        if self.replay_bytes() > 0 {
             self.checkpoints.want();
         }
     }

@@ -92,12 +92,13 @@ fn a_small_delete_of_large_values_causes_one_checkpoint_after_a_while() {
         unsaved.is_aged(Instant(0) + Duration::from_secs(seconds), replaced, 0, &limits)
     };
     unsaved.grow(1000);
-    assert!(!is_aged(&mut unsaved, 0, 1 << 30) && !is_aged(&mut unsaved, 60, 1 << 30));
-    assert!(!is_aged(&mut unsaved, 61, 2 << 30) && is_aged(&mut unsaved, 71, 2 << 30));
+    assert!(!is_aged(&mut unsaved, 0, 1 << 30) && !is_aged(&mut unsaved, 30, 1 << 30));
+    assert!(!is_aged(&mut unsaved, 31, 2 << 30) && is_aged(&mut unsaved, 41, 2 << 30));
     unsaved.ordered();
     unsaved.saved();
     unsaved.grow(1000);
-    assert!(!is_aged(&mut unsaved, 72, 2 << 30) && !is_aged(&mut unsaved, 200, 2 << 30));
+    assert!(!is_aged(&mut unsaved, 72, 2 << 30) && !is_aged(&mut unsaved, 131, 2 << 30));
+    assert!(is_aged(&mut unsaved, 132, 2 << 30), "a few bytes wait for a minute at most");
 }
 
 #[test]

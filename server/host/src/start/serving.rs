@@ -130,7 +130,12 @@ async fn stop<R: Runtime>(member: &Member<R>, edges: &impl FurtherEdges) {
     let archive = member.archive.as_ref();
     archive.inspect(|archive| archive.borrow_mut().stop());
     let status = || member.sessions.borrow().view().status();
-    wait_until(SAVE, &|| status().is_saved() || status().refusal().is_some()).await;
+    // The calls that have ended meanwhile may have written. A second request saves these writes, too.
+    let answered = status().applied.index;
+    if status().saved < answered {
+        member.sessions.borrow_mut().hand_over();
+    }
+    wait_until(SAVE, &|| status().has_saved(answered) || status().refusal().is_some()).await;
     // All members may be stopping, so each one writes the entries that the archive lacks. What is
     // left stays in the log until the next start.
     let is_archived = || archive.is_none_or(|one| !one.borrow().delays_stop());
