@@ -7,7 +7,7 @@
 //! round trip.
 //!
 //! A file is named by its path relative to the member's directory, in the form `folder/name`, with
-//! ASCII letters, digits, `.` and `-`. The real disk, the pool, the ring and the simulated disk
+//! ASCII letters, digits, `.` and `-`. On a real disk, the folder `data` is [`STATE_FOLDER`]. The real disk, the pool, the ring and the simulated disk
 //! pass the same conformance suite.
 //!
 //! Laws:
@@ -69,7 +69,16 @@ pub use uring::Uring;
 /// The unit of alignment of everything this crate writes, in bytes.
 pub const BLOCK: usize = 4096;
 
-/// The path of one of the member's files, relative to the member's directory.
+/// The real path of the folder `data` in the member's directory. etcd has its database there, so
+/// scripts that copy or delete that path act on the state.
+pub const STATE_FOLDER: &str = "snap/db";
+
+/// The real path of a folder in the member's directory.
+fn path_of(folder: &str) -> &str {
+    if folder == "data" { STATE_FOLDER } else { folder }
+}
+
+/// The name of one of the member's files. It prints as the real path in the member's directory.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FileName(pub Arc<str>);
 
@@ -90,7 +99,10 @@ impl FileName {
 
 impl std::fmt::Display for FileName {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.0)
+        match self.0.split_once('/') {
+            Some((folder, name)) => write!(f, "{}/{name}", path_of(folder)),
+            None => f.write_str(&self.0),
+        }
     }
 }
 
@@ -351,7 +363,7 @@ pub(crate) fn replace_file(
     to: FileName,
     content: Buffer,
 ) -> Result<(), (FileName, io::Error)> {
-    let file = FileName(format!("{to}.new").into());
+    let file = FileName(format!("{}.new", to.0).into());
     let ops = [
         DiskOp::Remove { file: file.clone() },
         DiskOp::Create { file: file.clone(), len: 0 },

@@ -306,7 +306,6 @@ impl<M: Machine> Opened<M> {
         let network = PeerNetwork { runtime, tls: &tls };
         let identity = match loss {
             None => member_identity(config, directory.disk(), &network).await?,
-            Some(fault) if !directory.can_give_up_files() => return Err(fault.clone()),
             Some(fault) => {
                 let past = if node::is_removal(fault) { Past::Removed } else { Past::Lost };
                 if past == Past::Lost {

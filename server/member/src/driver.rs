@@ -520,7 +520,7 @@ impl Driver {
                 if membership.members.len() == 1
                     && let Err(error) = old_copy::lift(&*self.disk)
                 {
-                    let warning = format!("cannot check or remove data/old-copy: {error}");
+                    let warning = format!("cannot check or remove snap/db/old-copy: {error}");
                     self.output.warnings.push(warning);
                 }
                 // A start with a damaged log reads from the checkpoint whether there are peers. So

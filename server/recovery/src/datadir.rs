@@ -1,6 +1,6 @@
 //! Prepares and opens the member's data directory, and keeps other processes out of it.
 //!
-//! Holdfast's files live in `<data-dir>/member`, and in some cases in `<data-dir>/holdfast`
+//! Holdfast's files live in `<data-dir>/member`. An import makes them in `<data-dir>/holdfast` first
 //! ([`layout`]). The rest of `<data-dir>` is left alone, so that other programs may keep files
 //! there, too: RKE2 has its `config` in it. The driver's recovery checks the content of the files
 //! and the member that they belong to. [`crate::import`] deals with data of etcd.
@@ -28,7 +28,7 @@ use holdfast_storage::disk::{FileDisk, FileOptions, OpenFolder, make_folder, wri
 use tracing::{info, warn};
 
 use cause::{advised, failed, unfit};
-use layout::{FENCE, Layout, SUPERBLOCK, State};
+use layout::{FENCE, Layout, MEMBER_FENCE, State, has_superblock};
 
 pub(crate) mod cause;
 pub(crate) mod interrupted;
@@ -37,6 +37,8 @@ pub(crate) mod link;
 pub mod log;
 mod lost;
 pub(crate) mod origin;
+mod outdated;
+mod restored;
 pub mod settling;
 mod steps;
 pub mod volumes;
@@ -45,7 +47,7 @@ pub mod volumes;
 #[doc(hidden)]
 pub fn check_has_member(data_dir: &Path) -> Result<(), String> {
     let (layout, place) = (Layout::of(data_dir), data_dir.display());
-    if [&layout.member, &layout.side].iter().any(|folder| folder.join(SUPERBLOCK).exists()) {
+    if [&layout.member, &layout.side].iter().any(|folder| has_superblock(folder) == Ok(true)) {
         return Ok(());
     }
     Err(match layout.has_data_of_etcd().map_err(|cause| advised(cause, data_dir))? {
@@ -128,12 +130,6 @@ impl DataDir {
         mark_unusable(&self.holdfast(), why)
     }
 
-    /// Whether [`DataDir::give_up_files`] is possible. It is not while `member` has files of etcd,
-    /// because the next start would import those again.
-    pub fn can_give_up_files(&self) -> bool {
-        self.state() == Ok(State::InMember)
-    }
-
     /// Records permanently that the member's files must not be used again. The next open moves them
     /// aside. `disk` must be the disk that the caller has locked.
     pub fn give_up_files(&self, disk: Arc<FileDisk>) -> Result<(), String> {
@@ -211,30 +207,31 @@ impl DataDir {
         }
     }
 
-    /// Records that an import is complete, if there was one. While `member` still has etcd's files,
-    /// logs that they are unused, and how to reset the member.
-    pub fn conclude_import(&self) {
-        if self.state() == Ok(State::Beside) && self.layout.side.join(SUPERBLOCK).exists() {
-            let done = self.layout.side.join(origin::DONE);
-            if let Some(Err(error)) = (!done.exists()).then(|| write_file(&done, b"")) {
-                warn!(%error, "it could not be noted that the takeover is complete");
-            }
-            let (member, side) = (self.layout.member.display(), self.layout.side.display());
+    /// Logs where etcd's files are, and how to go back to them, for as long as they are kept.
+    pub fn tell_of_outdated_files(&self) {
+        if outdated::kept(&self.layout).is_some() {
             info!(
-                "{member} is not used any more: Holdfast has taken the data over into {side}. To \
-                 reset this member, move both aside, and also the files of --wal-dir if that is set"
+                "the files of etcd in {} are outdated: delete them when you are sure that you will \
+                 not go back. {}",
+                self.layout.member.join(outdated::FOLDER).display(),
+                outdated::way_back(&self.layout, self.wal_dir.as_deref())
             );
         }
     }
 
-    /// Removes all files of a restore that has failed. A mount point or a link stays.
-    pub(crate) fn discard(&self) -> Result<(), Cause> {
-        for folder in self.wal_dir.iter().chain([&self.layout.member]) {
-            let files = layout::names(folder)?.into_iter().map(steps::Step::Remove);
-            steps::run(&files.collect::<Vec<_>>())?;
-            let _ = fs::remove_dir(folder);
+    /// Marks `member` as the target of a restore. No member starts there until a restore succeeds.
+    pub(crate) fn mark_restore(&self) -> Result<(), Cause> {
+        let mark = self.layout.member.join(layout::RESTORED);
+        if layout::exists(&mark)? {
+            return Ok(());
         }
-        Ok(())
+        let written = make_folder(&self.layout.member).and_then(|()| write_file(&mark, b""));
+        written.map_err(|error| failed("write", &mark, &error))
+    }
+
+    /// Lists the files of a finished restore in its mark.
+    pub(crate) fn conclude_restore(&self) -> Result<(), Cause> {
+        restored::listing(&self.layout.member)?.run()
     }
 
     fn state(&self) -> Result<State, Cause> {
@@ -281,9 +278,9 @@ impl DataDir {
             Some(_) => (None, side_lock),
             None => return Err(Obstacle::Busy("another process has made data".to_owned())),
         };
-        if state == State::InMember {
-            self.mark_restored()?;
-            steps::run(&steps::fence_member(layout))?;
+        if state == State::InMember && self.is_served {
+            interrupted::refuse(folder)?;
+            steps::run(&steps::reset(folder)?)?;
         }
         let wal_dir = log::wanted(layout, folder, self.wal_dir.as_deref());
         // Check whose log the link leads to, before any file is moved through the link.
@@ -292,9 +289,7 @@ impl DataDir {
             log::link_to_log(folder, wal_dir)?;
         }
         if state == State::InMember {
-            let opened =
-                OpenFolder::open(folder).map_err(|error| failed("open", folder, &error))?;
-            within(&opened, |folder| steps::run(&lost::moving(folder)?))?;
+            self.arrange_member()?;
         }
         if !is_linked {
             if let Some(wal_dir) = wal_dir.filter(|_| layout.is_fenced()) {
@@ -306,30 +301,36 @@ impl DataDir {
         if let Err(error) = log::tying(folder).and_then(|tying| steps::run(&tying)) {
             warn!(%error, "the id of the log directory could not be written");
         }
-        if needs_side {
-            self.write_notes(state);
+        if needs_side && let Err(error) = steps::run(&steps::fence_side(layout)) {
+            warn!(%error, "a note in the data directory could not be written");
         }
         Ok(state)
     }
 
-    /// Writes the file `restored` into a `member` that a restore is about to fill. Removes that file
-    /// before a member runs there. By then, the data in the side folder (`holdfast`) is set aside.
-    fn mark_restored(&self) -> Result<(), Cause> {
-        let mark = self.layout.member.join(layout::RESTORED);
-        if self.is_served {
-            interrupted::refuse(&self.layout.member)?;
-            steps::Step::Remove(mark).run()
-        } else if layout::exists(&self.layout.member.join(SUPERBLOCK))? {
-            Ok(())
-        } else {
-            steps::Step::Write(mark, String::new()).run()
+    /// Leaves only the member's own files in `member`, and those in their present places.
+    fn arrange_member(&self) -> Result<(), Cause> {
+        let member = &self.layout.member;
+        if restored::is_among_others(member)? {
+            lost::decision(member).run()?;
+            warn!(
+                "a restore was copied over other files. These move to {}: delete them when you do \
+                 not need them any more",
+                member.join(lost::FOLDERS[0]).display()
+            );
         }
+        let opened = OpenFolder::open(member).map_err(|error| failed("open", member, &error))?;
+        within(&opened, |member| steps::run(&lost::moving(member)?))?;
+        steps::run(&steps::conversion(member)?)?;
+        steps::run(&steps::fence_member(member))?;
+        // By now, the data in the side folder is set aside. The removal works on a full disk, too.
+        let mark = self.is_served.then(|| steps::Step::Remove(member.join(layout::RESTORED)));
+        steps::run(mark.as_slice())
     }
 
     /// Moves the data of the side folder (`holdfast`) where it belongs. Returns the state after that.
     fn arrange_side(&self) -> Result<State, Obstacle> {
         let (layout, mut state) = (&self.layout, self.state()?);
-        if matches!(state, State::Beside | State::ToMigrate) {
+        if state == State::ToMigrate {
             refuse_disowned(&layout.side)?;
             let shared = layout.member.join("wal");
             let place = link::place(&layout.side);
@@ -339,8 +340,6 @@ impl DataDir {
                 link::make(&layout.side, &place)?;
             }
             steps::run(&steps::log_extraction(layout)?)?;
-        }
-        if state == State::ToMigrate {
             self.migrate()?;
             state = self.state()?;
         }
@@ -360,41 +359,31 @@ impl DataDir {
         Ok(state)
     }
 
-    /// Writes the notes that later starts need. A failure is only logged, so that the member can
-    /// start on a full disk. The next start retries.
-    fn write_notes(&self, state: State) {
-        let mut written = steps::run(&steps::fence_side(&self.layout));
-        if state == State::Beside {
-            let tagging = origin::tagging(&self.layout, self.wal_dir.as_deref());
-            written = written.and(tagging.and_then(|tagging| steps::run(&tagging)));
-        }
-        if let Err(error) = written {
-            warn!(%error, "a note in the data directory could not be written");
-        }
-    }
-
-    /// Copies the data of the side folder (`holdfast`) to `member`. If that is impossible, the
-    /// member uses the data where it is.
+    /// Copies the data of the side folder (`holdfast`) to `member`.
     fn migrate(&self) -> Result<(), Obstacle> {
-        let layout = &self.layout;
-        let (member, side) = (layout.member.display(), layout.side.display());
+        let (layout, wal_dir) = (&self.layout, self.wal_dir.as_deref());
         // `member` adopts the id of the log directory, so a wrong log must be detected before the move.
-        log::link_to_log(&layout.side, log::wanted(layout, &layout.side, self.wal_dir.as_deref()))?;
-        let error = if layout.side_is_apart() {
-            format!("{side} is on a file system of its own: mount or link that as {member}")
-        } else {
-            match steps::migration(layout).and_then(|copy| steps::run(&copy)) {
-                Ok(()) => return Ok(steps::commit(layout).run()?),
-                Err(error) => {
-                    // The incomplete copy may have filled the disk. The next start removes it, too.
-                    let _ = steps::clearing(layout).and_then(|clear| steps::run(&clear));
-                    error.text
-                }
-            }
-        };
-        warn!(%error, "the data stays in {side}, so deleting {member} does not reset this member");
-        Ok(())
+        log::link_to_log(&layout.side, log::wanted(layout, &layout.side, wal_dir))?;
+        prefer_side(layout, wal_dir)?;
+        if let Err(error) = steps::migration(layout).and_then(|copy| steps::run(&copy)) {
+            // The incomplete copy may have filled the disk. The next start removes it, too.
+            let _ = steps::clearing(layout).and_then(|clear| steps::run(&clear));
+            return Err(error.into());
+        }
+        Ok(steps::commit(layout).run()?)
     }
+}
+
+/// Removes the files of an import that does not count. The caller has opened the side folder.
+pub(crate) fn discard_import(layout: &Layout) -> Result<(), Cause> {
+    steps::run(&steps::unfinished_import(layout)?)
+}
+
+/// Makes the data in the side folder the valid one, and moves any files of etcd out of its way. The
+/// caller holds the side folder's lock. The next open moves the data to `member`.
+pub(crate) fn prefer_side(layout: &Layout, wal_dir: Option<&Path>) -> Result<(), Cause> {
+    steps::run(&steps::announcement(layout)?)?;
+    steps::run(&outdated::eviction(layout, wal_dir)?)
 }
 
 #[derive(Debug)]
@@ -469,7 +458,7 @@ pub fn mark_unusable(folder: &Path, why: &Fault) -> io::Result<()> {
 pub(crate) fn refuse_disowned(folder: &Path) -> Result<(), Cause> {
     let note = folder.join(DISOWNED);
     match fs::read_to_string(&note) {
-        Ok(why) if why != FENCE => Err(FaultKind::Disowned
+        Ok(why) if why != FENCE && why != MEMBER_FENCE => Err(FaultKind::Disowned
             .because(format!("the data may not be used again, says {}: {why}", note.display()))),
         _ => Ok(()),
     }

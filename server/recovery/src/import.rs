@@ -1,28 +1,23 @@
 //! Imports the data of a stopped etcd if `--data-dir` names its directory.
 //!
-//! Ids, names, URLs, revisions, leases and users stay. Holdfast's files are made beside those of
-//! etcd, in `<data-dir>/holdfast`. They move to `<data-dir>/member` at the first start after etcd's
-//! files were deleted ([`crate::datadir`]).
-//!
-//! ```text
-//! holdfast/taken-over    the last entry in etcd's database at that time, in decimal digits
-//! ```
+//! Ids, names, URLs, revisions, leases and users stay. Holdfast's files are made in
+//! `<data-dir>/holdfast`. Then etcd's files move to `member/etcd-outdated`, and the next open moves
+//! Holdfast's files to `member` ([`crate::datadir`]). Only then does the member run.
 //!
 //! Leaves out how the data is read and applied ([`crate::restore`]).
 //!
 //! Laws:
 //!  1. etcd's files are never changed.
-//!  2. The superblock is made last. Without it, the next start begins again, unless the member has
-//!     run since.
+//!  2. The import counts from the moment that etcd's database is moved. Until then etcd may run, and
+//!     each start of Holdfast begins the import again.
 //!  3. Only the data of a cluster with one member is imported, because members of etcd and Holdfast
 //!     do not understand each other. If there are several members, the refusal contains the
 //!     commands that move them. Members that etcd has restored but never run all have the same
 //!     data, so each of them is imported.
-//!  4. If an etcd has changed its data afterwards, the start is refused.
+//!  4. No etcd starts in the directory afterwards.
 //!
 //! Worked example: `etcd --data-dir /var/lib/etcd` is stopped. `holdfast --data-dir /var/lib/etcd`
-//! reads `/var/lib/etcd/member`, makes `/var/lib/etcd/holdfast` and serves. Its next start reads
-//! only that.
+//! reads `/var/lib/etcd/member`, replaces the files there, and serves.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -32,22 +27,22 @@ use holdfast_core::api::response::Member;
 use holdfast_core::entry::HardState;
 use holdfast_core::id::{ClusterId, Index, MemberId, Position, Term};
 use holdfast_core::machine;
-use holdfast_core::store::{Cause, FaultKind, SystemError, View};
+use holdfast_core::store::{Cause, View};
 use holdfast_etcdfile::wal::CHANGE;
 use holdfast_member::identity::Hex;
 use holdfast_member::restore::{NewState, database, end};
 use holdfast_member::telemetry::notation::took;
 use holdfast_settings::config::Config;
-use holdfast_storage::disk::{Disk, DiskOp, FileDisk, write_file};
-use holdfast_storage::engine::{Engine, EngineIdentity};
+use holdfast_storage::disk::FileDisk;
+use holdfast_storage::engine::EngineIdentity;
 use tracing::{info, warn};
 
-use crate::datadir::cause::{advised, failed, unfit};
+use crate::datadir::cause::{advised, unfit};
 use crate::datadir::etcd_dir::EtcdDir;
-use crate::datadir::layout::{Layout, SUPERBLOCK, State, has_file};
+use crate::datadir::layout::{Layout, State};
 use crate::datadir::log::is_marked;
-use crate::datadir::origin::{self, DONE, NOTE};
 use crate::datadir::volumes::Volumes;
+use crate::datadir::{discard_import, origin, prefer_side};
 use crate::restore::log::{MembersAfter, Replay};
 
 mod several;
@@ -82,7 +77,7 @@ pub fn pending(config: &Config) -> Result<Option<EtcdDir>, Cause> {
     Ok(Some(etcd))
 }
 
-/// Makes the member's files from etcd's data, unless another process has done so meanwhile.
+/// Makes the member's files from etcd's data. The directory must be opened again afterwards.
 ///
 /// # Errors
 /// The data is damaged, the disk fails, or the log adds other members.
@@ -93,31 +88,24 @@ pub fn run(config: &Config, disk: &Arc<FileDisk>, etcd: &EtcdDir) -> Result<(), 
 /// Like [`run`], but the error includes its kind.
 #[doc(hidden)]
 pub fn perform(config: &Config, disk: &Arc<FileDisk>, etcd: &EtcdDir) -> Result<(), Cause> {
-    if Engine::exists(&**disk).map_err(|fault| fault.kind.because(&fault))? {
-        return Ok(());
-    }
+    let layout = Layout::of(&config.data_dir);
     let (start, place) = (Instant::now(), config.data_dir.display());
     let (data_dir, entries) = (place.to_string(), etcd.log.count());
     info!(data_dir, entries_behind_database = entries, "taking over the data of etcd");
-    let note = Layout::of(&config.data_dir).side.join(NOTE);
-    write_file(
-        &disk.directory().fixed_path().join(NOTE),
-        etcd.installed_index.to_string().as_bytes(),
-    )
-    .map_err(|error| failed("write", &note, &error))?;
-    remove_unfinished(&**disk)?;
+    discard_import(&layout)?;
     let made = make(config, disk, etcd);
     if made.is_err() {
         // Free the space of the unfinished files. If that fails, the next start removes them.
-        let _ = remove_unfinished(&**disk);
+        let _ = discard_import(&layout);
     }
     let Made { revision, records } = made.map_err(unfit)?;
+    prefer_side(&layout, config.wal_dir.as_deref())?;
     etcd.warnings.iter().for_each(|warning| warn!("{warning}"));
     info!(
         revision,
         records,
         took = %took(start.elapsed()),
-        "took over the data of etcd; {place}/member is not used any more"
+        "took over the data of etcd"
     );
     Ok(())
 }
@@ -194,38 +182,13 @@ fn refuse_others(config: &Config, etcd: &EtcdDir, members: &[Member]) -> Result<
 
 /// Whether the directory may have data of etcd that Holdfast has not imported.
 fn is_due(layout: &Layout, wal_dir: Option<&Path>) -> Result<bool, Cause> {
-    let Layout { member, side, .. } = layout;
     Ok(match layout.state(wal_dir)? {
-        State::Beside if side.join(SUPERBLOCK).exists() => false,
-        // Unless an import was interrupted, a log here belongs to a member that has lost its superblock.
-        State::Beside => {
-            let is_interrupted = side.join(NOTE).exists() && !side.join(DONE).exists();
-            is_interrupted || !has_file(&side.join("wal"), &["seg"])?
-        }
+        State::ToImport => true,
         State::Replaced => layout.has_data_of_etcd()?,
         // Refuse an etcd log in `--wal-dir` without its database, unless already imported.
         State::InMember => {
-            !member.join("lock").exists() && wal_dir.is_some_and(|folder| !is_marked(folder))
+            !layout.member.join("lock").exists() && wal_dir.is_some_and(|folder| !is_marked(folder))
         }
         State::ToMigrate | State::Migrated => false,
     })
-}
-
-fn is_segment(file: &Path) -> bool {
-    file.extension().is_some_and(|extension| extension == "seg")
-}
-
-/// Removes the files of an interrupted import. The log's folder may contain etcd's files, too.
-fn remove_unfinished(disk: &dyn Disk) -> Result<(), Cause> {
-    let failed = |error: std::io::Error| {
-        let kind = FaultKind::Disk(SystemError::of(&error));
-        kind.because(format!("cannot remove what an interrupted start has left: {error}"))
-    };
-    let mut files = disk.list("wal").map_err(failed)?;
-    files.retain(|(file, _)| is_segment(Path::new(file.name())) || file.name() == "reserve");
-    files.extend(disk.list("data").map_err(failed)?);
-    for (file, _) in files.into_iter().filter(|(file, _)| file.is_own()) {
-        disk.perform(DiskOp::Remove { file }).map_err(failed)?;
-    }
-    Ok(())
 }

@@ -14,8 +14,9 @@
 //!  1. The members of a new cluster that restore the same snapshot begin with the same state, at
 //!     the same place of the log. A member that joins later cannot begin at the start of the log,
 //!     so it gets a snapshot.
-//!  2. An interrupted restore leaves a directory that no member starts from: the file `restored` is
-//!     made first, and the superblock last. The next restore removes such files.
+//!  2. An interrupted or failed restore leaves a directory that no member starts from: the file
+//!     `restored` is made before the source is opened, and the superblock last. The next restore
+//!     can use that directory.
 //!
 //! Leaves out the command line (`etcdutl` in `holdfast-cli`).
 //!
@@ -26,6 +27,7 @@
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use holdfast_archive::inventory::Target;
 use holdfast_archive::name::Timeline;
@@ -126,33 +128,30 @@ pub struct Restored {
 /// The directory is not empty, the snapshot is damaged, or the disk fails. The text says what to
 /// do.
 pub fn restore(order: &Order<'_>, progress: &mut Progress<'_>) -> Result<Restored, String> {
-    let source = OpenSource::open(order)?;
-    let data_dir = &order.config.data_dir;
+    let (data_dir, wal_dir) = (&order.config.data_dir, order.config.wal_dir.as_deref());
     let layout = Layout::of(data_dir);
-    let cleared = interrupted::clear(&layout, order.config.wal_dir.as_deref());
-    cleared.map_err(|cause| advised(cause, data_dir))?;
-    let taken = |flag, path: &Path| {
-        let is_readable = layout.member.is_dir();
-        let why = interrupted::refuse(&layout.member).err().filter(|_| is_readable);
-        let why = why.map(|why| format!(": {why}")).unwrap_or_default();
-        Err(format!("{flag} \"{}\" not empty or could not be read{why}", path.display()))
-    };
+    let text = |cause| advised(cause, data_dir);
+    interrupted::clear(&layout, wal_dir).map_err(text)?;
+    let taken =
+        |flag, path: &Path| format!("{flag} \"{}\" not empty or could not be read", path.display());
     if !layout.is_free() {
-        return taken("data-dir", data_dir);
+        let why = interrupted::refuse(&layout.member).err().filter(|_| layout.member.is_dir());
+        return Err(
+            taken("data-dir", data_dir) + &why.map_or(String::new(), |why| format!(": {why}"))
+        );
     }
-    if let Some(wal_dir) = order.config.wal_dir.as_ref().filter(|path| !is_free(path)) {
-        return taken("wal-dir", wal_dir);
+    // `--wal-dir` may be the data directory itself, which the mark fills.
+    let used_log = wal_dir.filter(|path| !is_free(path));
+    let directory = DataDir::prepare(data_dir)?.with_log(wal_dir);
+    directory.mark_restore().map_err(text)?;
+    if let Some(wal_dir) = used_log {
+        return Err(taken("wal-dir", wal_dir));
     }
-    let is_new = !data_dir.exists();
-    let directory = DataDir::prepare(data_dir)?.with_log(order.config.wal_dir.as_deref());
-    let made = make(order, &source, &directory, progress);
-    if made.is_err() {
-        // The folders were empty before, so only files of this call are lost. If the removal fails,
-        // too, the caller still gets the first error.
-        let _ = directory.discard();
-        if is_new {
-            let _ = fs::remove_dir(data_dir);
-        }
+    let made = make(order, &directory, progress);
+    match made {
+        Ok(_) => directory.conclude_restore().map_err(text)?,
+        // This frees the space. If it fails, too, the caller still gets the first error.
+        Err(_) => drop(interrupted::clear(&layout, wal_dir)),
     }
     made
 }
@@ -160,12 +159,13 @@ pub fn restore(order: &Order<'_>, progress: &mut Progress<'_>) -> Result<Restore
 /// Fills an empty data directory. The superblock is written last (law 2).
 fn make(
     order: &Order<'_>,
-    source: &OpenSource,
     directory: &DataDir,
     progress: &mut Progress<'_>,
 ) -> Result<Restored, String> {
     let (config, at) = (order.config, RESTORED_AT);
-    let disk = Arc::new(directory.open(FileOptions { no_fsync: false })?);
+    let disk = directory.open_within(FileOptions { no_fsync: false }, Duration::ZERO)?;
+    let disk = Arc::new(disk.ok_or_else(|| format!("another process uses {}", directory.place()))?);
+    let source = &OpenSource::open(order)?;
     let (member, cluster) = ids::of(config);
     let members = ids::initial_members(config);
     let hard_state = HardState { term: at.term, vote: None, commit: at.index };

@@ -97,7 +97,7 @@ fn the_tools_and_the_proxy_take_sizes() {
     let Ok(Parsed::Run(proxy)) = command::parse(Proxy::Grpc, &args) else { panic!("{args:?}") };
     assert_eq!(["max-send-bytes", "max-recv-bytes"].map(|name| proxy.flags.number(name)), sizes);
     let restore = ["util", "snapshot", "restore", "missing.db", "--initial-memory-map-size=10GiB"];
-    let ended =
-        Process::new(env!("CARGO_BIN_EXE_holdfast")).args(restore).output().expect("it runs");
+    let (folder, binary) = (tempfile::tempdir().expect("a folder"), env!("CARGO_BIN_EXE_holdfast"));
+    let ended = Process::new(binary).args(restore).current_dir(&folder).output().expect("it runs");
     assert!(String::from_utf8_lossy(&ended.stderr).contains("open missing.db"), "{ended:?}");
 }

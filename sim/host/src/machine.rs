@@ -105,10 +105,6 @@ impl<H: SimHost> Directory for SimDirectory<H> {
         &*self.disk
     }
 
-    fn can_give_up_files(&self) -> bool {
-        true
-    }
-
     fn give_up_files(self) -> Result<(), Fault> {
         self.host.give_up_files();
         Ok(())

@@ -130,7 +130,7 @@ fn a_superblock_that_refers_to_unsynced_data_is_refused() {
     disk.perform(DiskOp::Write { file: pages.clone(), parts, sync: false }).expect("is written");
     disk.perform(again()).expect_err("a page is not synced, although it is the same");
     let found = disk.findings().pop().expect("it was looked at").expect_err("it is not durable");
-    assert!(found.contains(&*pages.0), "{found}");
+    assert!(found.contains(&pages.to_string()), "{found}");
 }
 
 #[test]

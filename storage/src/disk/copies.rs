@@ -10,7 +10,7 @@ use std::path::Path;
 use std::time::UNIX_EPOCH;
 
 use super::free_space::FUSE;
-use super::{FileName, make_folder, rename_file, sync_name};
+use super::{FileName, make_folder, path_of, rename_file, sync_name};
 
 /// The identity of a file. A copy of the file has a different one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,12 +46,13 @@ impl FileId {
 /// created in that folder, and a symlink leads there.
 pub(super) fn keep_aside(root: &Path, aside: &str, files: &[FileName]) -> io::Result<()> {
     for file in files {
-        let (from, folder) = (root.join(&*file.0), root.join(aside).join(file.folder()));
+        let (from, home) = (root.join(file.to_string()), path_of(file.folder()));
+        let folder = root.join(aside).join(file.folder());
         let mut linked = link(&from, &folder, file.name());
         if linked.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::CrossesDevices) {
-            make_folder(&root.join(file.folder()).join(aside))?;
+            make_folder(&root.join(home).join(aside))?;
             fs::remove_dir(&folder)?;
-            symlink(Path::new("..").join(file.folder()).join(aside), &folder)?;
+            symlink(Path::new("..").join(home).join(aside), &folder)?;
             sync_name(&folder)?;
             linked = link(&from, &folder, file.name());
         }

@@ -200,8 +200,7 @@ impl FileDisk {
     fn create(&self, file: &FileName, len: u64) -> io::Result<()> {
         let folder = match self.folder(file.folder()) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                self.tree.make(file.folder())?;
-                self.folders.sync_open(&self.tree.root)?;
+                self.tree.make(file.folder(), |above| self.folders.sync_open(above))?;
                 self.folder(file.folder())?
             }
             folder => folder?,

@@ -23,7 +23,7 @@ use std::sync::Once;
 
 use rustix::io::Errno;
 
-use super::{FileOptions, OpenFolder};
+use super::{FileOptions, OpenFolder, STATE_FOLDER};
 
 type SyncFolder = Box<dyn Fn(&Path) -> io::Result<()> + Send + Sync>;
 
@@ -109,11 +109,11 @@ impl Folders {
         }
     }
 
-    /// Syncs the names that an earlier process may have left unsynced: those in `folder`, `data`
-    /// and `wal`, and that of `folder` itself. Other subfolders are skipped, because they may
+    /// Syncs the names that an earlier process may have left unsynced: those in `folder`, in the
+    /// folders of the state and the log, and that of `folder` itself. Other subfolders are skipped, because they may
     /// belong to another user.
     pub fn sync_inherited(&self, folder: &Path) -> io::Result<()> {
-        for path in ["data", "wal"].map(|name| folder.join(name)) {
+        for path in [STATE_FOLDER, "snap", "wal"].map(|name| folder.join(name)) {
             if path.is_dir() {
                 self.sync(&path)?;
             }

@@ -23,8 +23,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use rustix::fs::{AtFlags, CWD, Dir, FileType, FlockOperation, Mode, OFlags, flock};
 use rustix::io::Errno;
 
-use super::DiskSpace;
 use super::free_space::FreeSpace;
+use super::{DiskSpace, path_of};
 
 /// After this many failed checks of the path in a row, the folder counts as moved. A single failure
 /// may come from a network file system, or from a lack of memory.
@@ -177,17 +177,25 @@ impl OpenTree {
         if let Some(folder) = self.below().get(name) {
             return Ok(folder.clone());
         }
-        let (path, fd) = (self.root.path.join(name), self.root.open_file(name, FOLDER)?);
+        let (path, fd) =
+            (self.root.path.join(path_of(name)), self.root.open_file(path_of(name), FOLDER)?);
         let opened = Arc::new(OpenFolder::new(path, fd));
         Ok(self.below().entry(name.to_owned()).or_insert(opened).clone())
     }
 
-    /// Makes a folder that only its owner may enter, unless it exists. Does not sync its name.
-    pub fn make(&self, name: &str) -> io::Result<()> {
-        match rustix::fs::mkdirat(&*self.root, name, Mode::RWXU) {
-            Ok(()) | Err(Errno::EXIST) => Ok(()),
-            Err(error) => Err(error.into()),
+    /// Makes a folder that only its owner may enter, and the folder above it, unless they exist.
+    /// Calls `sync` for each folder that gets a name.
+    pub fn make(&self, name: &str, sync: impl Fn(&OpenFolder) -> io::Result<()>) -> io::Result<()> {
+        let mut above = self.root.clone();
+        for part in path_of(name).split('/') {
+            match rustix::fs::mkdirat(&*above, part, Mode::RWXU) {
+                Ok(()) | Err(Errno::EXIST) => sync(&above)?,
+                Err(error) => return Err(error.into()),
+            }
+            above =
+                Arc::new(OpenFolder::new(above.path.join(part), above.open_file(part, FOLDER)?));
         }
+        Ok(())
     }
 
     /// Closes and removes an empty folder. Does not sync its name.
@@ -231,11 +239,11 @@ mod tests {
 
     #[test]
     fn a_disk_keeps_using_its_moved_folders_and_reports_the_move() {
-        for moved in ["dir", "dir/member", "dir/member/data", "log"] {
+        for moved in ["dir", "dir/member", "dir/member/snap/db", "log"] {
             let scratch = tempfile::tempdir().expect("a folder");
             let path = |name: &str| scratch.path().join(name);
             let make_all = || {
-                for folder in ["dir/member/data", "log"] {
+                for folder in ["dir/member/snap/db", "log"] {
                     fs::create_dir_all(path(folder)).expect("it is made");
                 }
                 drop(std::os::unix::fs::symlink(path("log"), path("dir/member/wal")));
@@ -251,12 +259,12 @@ mod tests {
             for folder in ["data", "wal"] {
                 create(&disk, folder, "own").expect("it is created");
             }
-            let foreign = if moved == "log" { "log" } else { "dir/member/data" };
+            let foreign = if moved == "log" { "log" } else { "dir/member/snap/db" };
             assert_eq!(fs::read_dir(path(foreign)).expect("it is read").count(), 0, "{moved}");
             fs::remove_dir_all(path(moved)).expect("it is removed");
             rename_file(&path("aside"), &path(moved)).expect("it is moved back");
             assert_eq!(disk.misplacement(), None);
-            assert!(path("dir/member/data/own").exists() && path("log/own").exists());
+            assert!(path("dir/member/snap/db/own").exists() && path("log/own").exists());
         }
     }
 
@@ -277,8 +285,9 @@ mod tests {
         let scratch = tempfile::tempdir().expect("a folder");
         let folders = ["member", "data", "wal"].map(|name| scratch.path().join(name));
         folders.iter().for_each(|folder| fs::create_dir(folder).expect("it is made"));
+        fs::create_dir(folders[0].join("snap")).expect("it is made");
         for name in ["data", "wal"] {
-            let (target, link) = (scratch.path().join(name), folders[0].join(name));
+            let (target, link) = (scratch.path().join(name), folders[0].join(path_of(name)));
             std::os::unix::fs::symlink(target, link).expect("it is made");
         }
         let clean = |folder: &PathBuf| {
@@ -300,9 +309,9 @@ mod tests {
         let scratch = tempfile::tempdir().expect("a folder");
         let disk = FileDisk::open_with(scratch.path(), Default::default()).expect("it opens");
         create(&disk, "data", "a").expect("it is created");
-        fs::remove_dir_all(scratch.path().join("data")).expect("it is removed");
+        fs::remove_dir_all(scratch.path().join("snap/db")).expect("it is removed");
         create(&disk, "data", "b").expect_err("its folder is gone");
-        assert!(disk.misplacement().is_some() && !scratch.path().join("data").exists());
+        assert!(disk.misplacement().is_some() && !scratch.path().join("snap/db").exists());
     }
 
     #[test]

@@ -187,7 +187,7 @@ impl Engine {
         events.retain(|event| {
             let EngineEvent::SnapshotRefused { cause, .. } = event else { return true };
             let mut names = durable.index_files.iter().map(|file| &file.name);
-            let own = names.find(|name| cause.place.starts_with(&*name.0));
+            let own = names.find(|name| cause.place.starts_with(&name.to_string()));
             own.inspect(|name| repairs.note_file((*name).clone(), cause.clone())).is_none()
         });
     }

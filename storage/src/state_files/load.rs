@@ -69,7 +69,7 @@ enum Stage {
 impl IndexLoader {
     /// A step will read `piece_bytes` of pages, or one change file.
     pub(crate) fn new(files: &IndexFiles, piece_bytes: usize) -> Result<IndexLoader, Fault> {
-        let pages = TreeLoader::new(files.root, &Kind::Pages.file(files.pages.id).0)?;
+        let pages = TreeLoader::new(files.root, &Kind::Pages.file(files.pages.id).to_string())?;
         let stage = Some(Stage::Pages(pages, 0, crc32fast::Hasher::new()));
         Ok(IndexLoader { files: files.clone(), piece_bytes, bytes: Vec::new(), stage })
     }

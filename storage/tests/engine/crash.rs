@@ -132,7 +132,7 @@ fn a_superblock_write_that_fails_for_another_reason_than_space_stops_the_engine(
     }
     let events = rig.fail_one(ErrorKind::Other, rng);
     assert!(
-        matches!(&events[..], [EngineEvent::Poisoned(fault)] if fault.place == "data/superblock")
+        matches!(&events[..], [EngineEvent::Poisoned(fault)] if fault.place == "snap/db/superblock")
     );
     assert!(rig.engine.fault().is_some());
     assert!(!rig.begin_checkpoint());

@@ -52,7 +52,10 @@ fn every_flipped_bit_of_a_sealed_file_is_found_and_its_file_named() {
             let bit = rng.below(bits) as usize;
             disk.damage(&file, |bytes| bytes[bit / 8] ^= 1 << (bit % 8));
             let fault = open_and_read(disk).err().expect("the damage is found");
-            assert!(fault.place.contains(&*file.0), "{fault} does not name {file}, bit {bit}");
+            assert!(
+                fault.place.contains(&file.to_string()),
+                "{fault} does not name {file}, bit {bit}"
+            );
         }
     }
 }
@@ -161,7 +164,7 @@ fn shortened_swapped_and_missing_files_are_refused() {
 
 fn refused(disk: FaultyDisk, file: &FileName) {
     let fault = open(disk).err().expect("it is refused");
-    assert!(fault.place.contains(&*file.0), "{fault} does not name {file}");
+    assert!(fault.place.contains(&file.to_string()), "{fault} does not name {file}");
 }
 
 #[test]
@@ -183,10 +186,10 @@ fn one_good_copy_of_the_superblock_is_enough_and_having_none_is_a_fault() {
     let fault = open(damaged(&[0, 1])).err().expect("the older state is gone");
     assert!(fault.place.ends_with(".manifest"), "{fault}");
     let fault = open(damaged(&[0, 1, 2, 3])).err().expect("there is nothing to go by");
-    assert_eq!(fault.place, "data/superblock");
+    assert_eq!(fault.place, "snap/db/superblock");
     assert!(fault.cause.contains("copy 3: its checksum does not match"), "{fault}");
     let empty = open(FaultyDisk::default()).err().expect("nothing is there");
-    assert_eq!(empty.place, "data/superblock");
+    assert_eq!(empty.place, "snap/db/superblock");
     assert_eq!(Engine::exists(&FaultyDisk::default()), Ok(false));
 }
 

@@ -68,7 +68,7 @@ impl FaultyDisk {
     }
 
     pub fn names(&self) -> Vec<String> {
-        self.list("data").unwrap().iter().map(|(file, _)| file.to_string()).collect()
+        self.list("data").unwrap().iter().map(|(file, _)| file.0.to_string()).collect()
     }
 
     pub fn find(&self, suffix: &str) -> FileName {

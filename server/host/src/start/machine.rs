@@ -122,8 +122,6 @@ pub trait Directory: Send + 'static {
         self.disk().misplacement()
     }
 
-    fn can_give_up_files(&self) -> bool;
-
     /// Closes the directory. It is empty when it is next opened.
     fn give_up_files(self) -> Result<(), Fault>;
 
@@ -326,15 +324,17 @@ impl RealDirectory {
         // Data that cannot be imported is refused before anything is changed.
         import::pending(config).map_err(refused)?;
         let options = FileOptions { no_fsync: config.unsafe_no_fsync };
-        let disk = folders.acquire(options, patience).map_err(refused)?;
         let in_use = || Failure::InUse(refused(FaultKind::Setting.because("it is in use")));
-        let disk = Arc::new(disk.ok_or_else(in_use)?);
+        let acquire = || folders.acquire(options, patience).map_err(refused)?.ok_or_else(in_use);
+        let mut disk = Arc::new(acquire()?);
         // The directory may have changed while this process has waited for it.
         if let Some(etcd) = import::pending(config).map_err(refused)? {
-            let refused = |cause: Cause| cause.at("cannot take over the data of etcd", place);
+            let refused = |cause: Cause| cause.at("cannot take over the data of etcd", &place);
             import::perform(config, &disk, &etcd).map_err(refused)?;
+            drop(disk);
+            disk = Arc::new(acquire()?);
         }
-        folders.conclude_import();
+        folders.tell_of_outdated_files();
         Ok(RealDirectory { folders, had_state: Engine::exists(&*disk)?, disk })
     }
 }
@@ -348,10 +348,6 @@ impl Directory for RealDirectory {
         let is_filled = || !self.had_state && Engine::exists(&*self.disk).unwrap_or(false);
         let filled = || format!("the data of a member has appeared in {}", self.folders.place());
         self.disk.misplacement().or_else(|| is_filled().then(filled))
-    }
-
-    fn can_give_up_files(&self) -> bool {
-        self.folders.can_give_up_files()
     }
 
     fn give_up_files(self) -> Result<(), Fault> {

@@ -190,7 +190,7 @@ fn first_log(
             FaultKind::LostBirth,
             "cannot start a new member",
             file.to_string(),
-            "there is a log, but data/superblock is missing; put that file back if it was moved",
+            "there is a log, but snap/db/superblock is missing; put that file back if it was moved",
         ));
     }
     Wal::recover(disk, identity, options, Position::default())

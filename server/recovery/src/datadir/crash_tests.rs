@@ -61,8 +61,34 @@ impl Case {
 
     fn move_in(&self) {
         self.delete_member();
-        self.fill("member", "new");
-        self.scratch.write("dir/member/restored", "");
+        self.copy_in();
+    }
+
+    /// Writes the files of a restore into `member`, as `cp -R` does.
+    fn copy_in(&self) {
+        let files = FILES.map(|file| file.replace("data", layout::DATABASE));
+        files.iter().for_each(|file| self.scratch.write(&format!("dir/member/{file}"), "new"));
+        self.scratch.write("dir/member/restored", &files.join("\n"));
+    }
+
+    /// Writes the files of etcd, as an earlier release has left them after its import.
+    fn with_files_of_etcd(self) -> Case {
+        self.scratch.write("dir/holdfast/taken-over", "9");
+        let log = self.wal_dir.clone().unwrap_or(self.layout.member.join("wal"));
+        for file in ["snap/db", "snap/1.snap"] {
+            self.scratch.write(&format!("dir/member/{file}"), "etcd");
+        }
+        fs::create_dir_all(&log).expect("is made");
+        fs::write(log.join("0-0.wal"), "etcd").expect("is written");
+        self
+    }
+
+    fn announcement(&self) -> Vec<Step> {
+        steps::announcement(&self.layout).expect("is possible")
+    }
+
+    fn eviction(&self) -> Vec<Step> {
+        outdated::eviction(&self.layout, self.wal_dir.as_deref()).expect("is possible")
     }
 
     fn migration(&self) -> Vec<Step> {
@@ -93,7 +119,7 @@ fn after_each_step(new: impl Fn() -> Case, plans: &[Plan], check: impl Fn(&Case,
             }
         }
         if left > 0 {
-            assert!(count > 3, "the plans have steps");
+            assert!(count > 2, "the plans have steps");
             return;
         }
         check(&case, &last);
@@ -109,7 +135,7 @@ fn succession(case: &Case) -> Vec<Step> {
     case.wal_dir.as_deref().map_or_else(Vec::new, of)
 }
 
-const MIGRATION: [Plan; 2] = [Case::migration, retirement];
+const MIGRATION: [Plan; 4] = [Case::announcement, Case::eviction, Case::migration, retirement];
 
 #[test]
 fn an_interrupted_migration_is_finished() {
@@ -143,7 +169,7 @@ fn a_backup_moved_into_the_side_folder_is_never_silently_lost_to_a_migrated_copy
         || Case::released(None),
         &MIGRATION,
         |case, after| {
-            let is_copied = case.layout.member.join(layout::SUPERBLOCK).exists()
+            let is_copied = case.layout.member.join("snap/db/superblock").exists()
                 && !case.layout.member.join(layout::MIGRATING).exists();
             Step::Remove(case.layout.side.clone()).run().expect("is removed");
             case.fill("holdfast", "backup");
@@ -233,26 +259,100 @@ fn a_wal_dir_inside_the_member_folder_is_moved_out_before_the_migration() {
     let extraction: Plan = |case| steps::log_extraction(&case.layout).expect("is possible");
     let check = |case: &Case, after: &str| {
         assert_eq!(case.served(), ["old"; 4], "{after}");
-        assert!(case.layout.member.join(layout::SUPERBLOCK).exists(), "{after}");
+        assert!(case.layout.member.join("snap/db/superblock").exists(), "{after}");
         assert_eq!(case.served(), ["old"; 4], "{after}");
     };
-    let plans = [extraction, Case::migration, retirement];
+    let plans = [extraction, Case::announcement, Case::migration, retirement];
     after_each_step(|| Case::released(Some("dir/member/wal")), &plans, check);
 }
 
 #[test]
-fn any_file_of_etcd_keeps_the_data_out_of_the_member_folder() {
-    for file in ["snap/db", "snap/1.snap", "wal/0-0.wal", "wal/0.tmp"] {
-        for wal_dir in [None, Some("fast"), Some("dir/member/wal")] {
-            let case = Case::released(wal_dir);
-            case.scratch.write("dir/holdfast/taken-over", "9");
-            case.scratch.write(&format!("dir/member/{file}"), "etcd");
-            assert_eq!(case.served(), ["old"; 4], "{file} {wal_dir:?}");
-            assert_eq!(fs::read(case.layout.member.join(file)).expect("stays"), b"etcd");
-            assert!(case.layout.is_fenced());
+fn an_earlier_import_becomes_an_ordinary_directory_wherever_that_is_interrupted() {
+    for (wal_dir, log) in
+        [(None, "dir/member/etcd-outdated/wal"), (Some("fast"), "fast/etcd-outdated")]
+    {
+        let new = || Case::released(wal_dir).with_files_of_etcd();
+        after_each_step(new, &MIGRATION, |case, after| {
+            let is_fenced = case.layout.member.join(layout::DATABASE).is_dir();
+            let own_log = case.wal_dir.clone().unwrap_or(case.layout.member.join("wal"));
+            assert!(is_fenced || own_log.join("0-0.wal").exists(), "etcd starts empty: {after}");
+            assert_eq!(case.served(), ["old"; 4], "{after}");
+            let snap = outdated::kept(&case.layout).expect(after);
+            let log = case.scratch.path().join(log);
+            for file in [snap.join("db"), snap.join("1.snap"), log.join("0-0.wal")] {
+                assert_eq!(fs::read(file).expect(after), b"etcd");
+            }
             case.delete_member();
-            assert_eq!(case.served(), ["old"; 4], "{file} {wal_dir:?}");
-        }
+            assert_eq!(case.served(), [""; 0], "{after}");
+        });
+    }
+}
+
+#[test]
+fn a_link_that_etcd_had_for_its_log_leads_to_the_new_log() {
+    let case = Case::released(None);
+    let fast = case.scratch.path().join("fast");
+    [&fast, &case.layout.member].iter().for_each(|folder| fs::create_dir(folder).expect("is made"));
+    symlink(&fast, case.layout.member.join("wal")).expect("is made");
+    let case = case.with_files_of_etcd();
+    assert_eq!(case.served(), ["old"; 4]);
+    assert!(fast.join("1.seg").exists() && fast.join("etcd-outdated/0-0.wal").exists());
+}
+
+/// A data directory as 0.1.1 has left it.
+fn with_folder_data(is_linked: bool) -> Case {
+    let case = Case::released(None);
+    Step::Rename(case.layout.side.clone(), case.layout.member.clone()).run().expect("is moved");
+    case.scratch.write("dir/member/snap/db/README", "Holdfast has no database file");
+    if is_linked {
+        let data = case.layout.member.join("data");
+        Step::Rename(data.clone(), case.scratch.path().join("large")).run().expect("is moved");
+        symlink("../../large", data).expect("is made");
+    }
+    case
+}
+
+#[test]
+fn the_state_moves_to_the_place_of_the_database_wherever_that_is_interrupted() {
+    let conversion: Plan = |case| steps::conversion(&case.layout.member).expect("is possible");
+    for is_linked in [false, true] {
+        after_each_step(
+            || with_folder_data(is_linked),
+            &[conversion],
+            |case, after| {
+                let has = |file| case.layout.member.join(file).exists();
+                assert!(has("data/superblock") || has(DISOWNED), "0.1.1 finds no state: {after}");
+                assert_eq!(case.served(), ["old"; 4], "{after}");
+                assert!(has("snap/db/superblock") && has(DISOWNED) && !has("data"), "{after}");
+            },
+        );
+    }
+}
+
+#[test]
+fn a_restore_that_was_copied_over_other_files_starts_without_them() {
+    let decision: Plan = |case| vec![lost::decision(&case.layout.member)];
+    let moving: Plan = |case| lost::moving(&case.layout.member).expect("is possible");
+    for is_converted in [false, true] {
+        let new = || {
+            let case = with_folder_data(false);
+            for file in ["data/peers", "wal/3.seg"] {
+                case.scratch.write(&format!("dir/member/{file}"), "old");
+            }
+            drop(is_converted.then(|| case.served()));
+            case.copy_in();
+            case
+        };
+        after_each_step(new, &[decision, moving], |case, after| {
+            assert_eq!(case.served(), ["new"; 4], "{after}");
+            for file in ["lost/data/peers", "lost/wal/3.seg"] {
+                assert!(case.layout.member.join(file).exists(), "{after}");
+            }
+        });
+        let case = new();
+        fs::remove_file(case.layout.member.join("snap/db/1.values")).expect("is there");
+        let refusal = case.open().err().expect("the copy is incomplete");
+        assert!(refusal.contains("copy the restored folder again"), "{refusal}");
     }
 }
 
@@ -267,7 +367,7 @@ fn the_member_folder_may_be_a_link_to_another_file_system() {
     }
     symlink(other, &case.layout.member).expect("is made");
     assert_eq!(case.served(), ["old"; 4]);
-    assert!(other.join(layout::SUPERBLOCK).exists());
+    assert!(other.join("snap/db/superblock").exists());
     fs::remove_dir_all(other).expect("is removed");
     let refusal = case.open().err().expect("the link leads nowhere");
     assert!(refusal.contains("mount the disk that it leads to"), "{refusal}");
@@ -297,8 +397,8 @@ fn has_own_mounts(test: &str) -> bool {
 }
 
 #[test]
-fn a_mount_point_in_the_side_folder_stays_in_use() {
-    if !has_own_mounts("a_mount_point_in_the_side_folder_stays_in_use") {
+fn a_mount_point_that_would_have_to_move_is_refused() {
+    if !has_own_mounts("a_mount_point_that_would_have_to_move_is_refused") {
         return;
     }
     let succeeds = |command: &mut Command| assert!(command.status().expect("runs").success());
@@ -310,10 +410,24 @@ fn a_mount_point_in_the_side_folder_stays_in_use() {
         let refusal = case.open().err().expect("the former data cannot be set aside");
         assert!(refusal.contains(&format!("holdfast/{name} is a mount point")), "{refusal}");
         case.delete_member();
-        assert_eq!(case.served(), ["old"; 4], "{name}");
+        let refusal = case.open().err().expect("the data would leave its disk");
+        assert!(refusal.contains("mount or link that data"), "{refusal}");
         case.move_in();
         succeeds(Command::new("umount").arg("--lazy").arg(&mount));
         assert_eq!(case.served(), ["new"; 4], "{name}");
+    }
+    let case = with_folder_data(false);
+    let [data, state] = ["data", layout::DATABASE].map(|name| case.layout.member.join(name));
+    let volume = case.scratch.path().join("volume");
+    Step::Rename(data.clone(), volume.clone()).run().expect("is moved");
+    fs::create_dir(&data).expect("is made");
+    for (mount, opens) in [(&data, false), (&state, true)] {
+        succeeds(Command::new("mount").arg("--bind").arg(&volume).arg(mount));
+        match opens {
+            true => assert_eq!(case.served(), ["old"; 4]),
+            false => assert!(case.open().is_err_and(|why| why.contains("mount their volume"))),
+        }
+        succeeds(Command::new("umount").arg("--lazy").arg(mount));
     }
 }
 
@@ -354,6 +468,7 @@ fn ambiguous_data_directories_are_refused() {
         assert!(refusal.contains(wanted), "{refusal}");
     };
     refused("dir/member/migrating", "is an incomplete copy");
+    refused("dir/member/data/superblock", "a backup or a restore of an earlier release");
     refused("dir/member/wal/0-0.wal", "both Holdfast and etcd");
     let case = Case::released(None);
     case.scratch.write("dir/holdfast/disowned", "it has lost its data");

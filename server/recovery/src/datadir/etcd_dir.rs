@@ -34,8 +34,6 @@ pub struct EtcdDir {
     pub state: State,
     /// The entries of the log that follow the database's last one.
     pub log: Log<File>,
-    /// The last index in `member/snap/db`. A snapshot that etcd has yet to install ends later.
-    pub(crate) installed_index: u64,
     /// Warnings about the data for the operator, of one or two sentences each.
     pub(crate) warnings: Vec<String>,
     /// `member/snap/db`. Its lock keeps etcd from starting.
@@ -108,7 +106,7 @@ impl EtcdDir {
             true => take_v2_store(&numbered_files(snap, ".snap")?, logs, &mut state),
             false => Vec::new(),
         };
-        Ok(EtcdDir { database, state, log, installed_index, warnings, _locked: locked })
+        Ok(EtcdDir { database, state, log, warnings, _locked: locked })
     }
 }
 

@@ -4,24 +4,29 @@
 //!  1. No member starts from these files.
 //!  2. Nothing is removed unless each file provably belongs to that restore.
 //!  3. The files that give this proof are removed last, so the removal can be interrupted, too.
+//!  4. The mark `restored` stays. Without it, a member would start with an empty store.
 //!
 //! Worked example: `member` has `restored` and no superblock. Its `log-id` equals the one in
-//! `--wal-dir`. The segments go first, then both ids, and at last `restored` and `lock`.
+//! `--wal-dir`. The segments go first, and then both ids. `restored` and `lock` stay.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use holdfast_core::store::Cause;
+use holdfast_storage::disk::FileName;
 
 use super::cause::unfit;
-use super::layout::{DATABASE, Layout, RESTORED, SUPERBLOCK, exists, has_extension, names};
+use super::layout::{
+    DATABASE, Layout, RESTORED, exists, has_extension, has_superblock, is_readme, names,
+};
 use super::link::{self, OWNER};
-use super::lock;
 use super::log::{ID, MARK, are_same, id_in};
 use super::steps::{self, Step};
+use super::{DISOWNED, lock};
 
 /// What a restore makes in `member`, in the order of removal.
-const IN_MEMBER: [&str; 8] = ["data", "past", "probe", "snap", "wal", ID, RESTORED, "lock"];
+const IN_MEMBER: [&str; 9] =
+    ["data", "past", "probe", "snap", "wal", ID, DISOWNED, RESTORED, "lock"];
 
 /// What a restore writes into `--wal-dir` before the log, in the order of removal.
 const BEFORE_LOG: [&str; 3] = [ID, OWNER, MARK];
@@ -34,16 +39,16 @@ pub(crate) fn refuse(member: &Path) -> Result<(), Cause> {
     }
     Err(unfit(format!(
         "the restore into {} has not finished. Unless it still runs, restore again. If that is \
-         refused, move that folder and any files in --wal-dir aside",
+         refused, or to start with an empty store, move that folder and any files in --wal-dir aside",
         member.display()
     )))
 }
 
 fn is_interrupted(member: &Path) -> Result<bool, Cause> {
-    Ok(exists(&member.join(RESTORED))? && !exists(&member.join(SUPERBLOCK))?)
+    Ok(exists(&member.join(RESTORED))? && !has_superblock(member)?)
 }
 
-/// Removes the files of an interrupted restore. Changes nothing if that restore still runs.
+/// Removes the files of an interrupted or failed restore. Changes nothing if that restore still runs.
 pub(crate) fn clear(layout: &Layout, wal_dir: Option<&Path>) -> Result<(), Cause> {
     let member = &layout.member;
     // A power cut on btrfs can lose the lock file, and keep a newer file that was synced.
@@ -51,7 +56,7 @@ pub(crate) fn clear(layout: &Layout, wal_dir: Option<&Path>) -> Result<(), Cause
         ["lock", "restored.new", RESTORED].iter().any(|name| member.join(name).exists());
     let Some(Ok(_lock)) = has_begun.then(|| lock(member)) else { return Ok(()) };
     let (inside, usual_log) = (names(member)?, member.join("wal"));
-    // A restore takes the lock before it writes its mark.
+    // An earlier release writes its mark under another name first.
     let is_early =
         inside.iter().all(|file| file.ends_with("lock") || file.ends_with("restored.new"));
     let wal_dir = wal_dir.filter(|log| usual_log.is_symlink() || !are_same(log, &usual_log));
@@ -63,6 +68,7 @@ pub(crate) fn clear(layout: &Layout, wal_dir: Option<&Path>) -> Result<(), Cause
         return Ok(());
     }
     for (mut files, order) in [(log, &BEFORE_LOG[..]), (inside, &IN_MEMBER[..])] {
+        files.retain(|file| *file != member.join(RESTORED) && *file != member.join("lock"));
         files.sort_by_key(|file| order.iter().position(|name| file.ends_with(name)));
         steps::run(&Vec::from_iter(files.into_iter().map(Step::Remove)))?;
     }
@@ -84,9 +90,13 @@ fn is_unused(member: &Path, log: &[PathBuf]) -> Result<bool, Cause> {
 
 fn has_only_own_files(member: &Path) -> Result<bool, Cause> {
     let (database, log) = (member.join(DATABASE), member.join("wal"));
+    let is_of_state = |file: &PathBuf| {
+        let name = file.file_name().unwrap_or_default().to_string_lossy();
+        FileName::new("data", &name).is_own() || is_readme(file)
+    };
     Ok(are_among(&names(member)?, &IN_MEMBER)
         && names(&member.join("snap"))?.iter().all(|file| *file == database && file.is_dir())
-        && are_among(&names(&database)?, &["README"])
+        && names(&database)?.iter().all(is_of_state)
         && (log.is_symlink() || names(&log)?.iter().all(|file| is_of_log(file))))
 }
 
@@ -131,7 +141,7 @@ mod tests {
     #[test]
     fn only_the_files_of_an_interrupted_restore_are_removed() {
         // Each case has the files in `member`, and whether they go.
-        let cases: [(&[&str], bool); 13] = [
+        let cases: [(&[&str], bool); 16] = [
             (&["lock"], true),
             (&["restored.new"], true),
             (&["restored"], true),
@@ -142,6 +152,9 @@ mod tests {
             (&["lock", "restored", "data/1.values", "backup.db"], false),
             (&["lock", "restored", "snap/backup.db"], false),
             (&["lock", "restored", "snap/db"], false),
+            (&["lock", "restored", "disowned", "snap/db/000000000000002a.values"], true),
+            (&["lock", "restored", "snap/db/superblock"], false),
+            (&["lock", "restored", "snap/db/backup.db"], false),
             (&["lock", "restored", "wal/1.wal"], false),
             (&["lock", "data/1.values", "wal/1.seg"], false),
             (&["snap/db", "wal/1.wal"], false),
@@ -152,7 +165,8 @@ mod tests {
             let layout = Layout::of(scratch.path());
             clear(&layout, None).expect("the files can be removed");
             let left = files.iter().filter(|file| layout.member.join(file).exists()).count();
-            assert_eq!(left, if is_cleared { 0 } else { files.len() }, "{files:?}");
+            let marks = files.iter().filter(|file| ["lock", "restored"].contains(file)).count();
+            assert_eq!(left, if is_cleared { marks } else { files.len() }, "{files:?}");
             assert_eq!(layout.is_free(), is_cleared, "{files:?}");
         }
     }
@@ -176,6 +190,7 @@ mod tests {
                 (Layout::of(&scratch.path().join("data")), scratch.path().join(log));
             let directory =
                 DataDir::prepare(&layout.data_dir).expect("is made").with_log(Some(&log));
+            directory.mark_restore().expect("is marked");
             let running = directory.open(FileOptions::default()).expect("a restore begins");
             fs::create_dir_all(&log).expect("is made");
             fs::write(log.join("1.seg"), "entries").expect("is written");
@@ -199,6 +214,7 @@ mod tests {
             let scratch = Scratch::new("foreign-log");
             let [data, log] = ["data", "log"].map(|name| scratch.path().join(name));
             let directory = DataDir::prepare(&data).expect("is made").with_log(Some(&log));
+            directory.mark_restore().expect("is marked");
             drop(directory.open(FileOptions::default()).expect("a restore begins"));
             scratch.write("log/1.seg", "entries");
             change(&scratch);

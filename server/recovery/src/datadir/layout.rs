@@ -1,9 +1,9 @@
 //! Tells from the names in a data directory which folder has the member's data.
 //!
-//! Runbooks for etcd delete `member` to reset a member, and move a restored `member` in to restore
-//! it. So Holdfast keeps its files in `member`, too. They are in the *side folder* `holdfast` in two
-//! cases: earlier releases kept them there, and after an import `member` has etcd's files, which
-//! the operator may delete at any time.
+//! Runbooks for etcd copy, delete and replace `member`, `member/snap/db` and `member/wal`. So a
+//! member always runs in `member`, with its state in `snap/db` and its log in `wal`. A start first
+//! moves data there from two other places. The *side folder* `holdfast` has the result of an import,
+//! or the data of an earlier release. The folder `data` has the state of an earlier release.
 //!
 //! | `member` has | the side folder has | [`State`] |
 //! |---|---|---|
@@ -17,8 +17,8 @@
 //! | Holdfast's data, newly restored | data | `Replaced` |
 //! | other data of Holdfast | data | refused: either may be the restore |
 //! | Holdfast's data without a superblock | anything | `InMember`: recovery judges the files |
-//! | etcd's data | no data | `Beside`: an import follows |
-//! | etcd's data that was imported, or a part of it | data | `Beside` |
+//! | etcd's data | no data that a member has run with | `ToImport` |
+//! | etcd's data that an earlier release has imported | data | `ToMigrate` |
 //! | etcd's data, newly restored | data | `Replaced`: an import follows |
 //! | other data of etcd | data | refused |
 //! | data of both programs | anything | refused |
@@ -33,16 +33,20 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use holdfast_core::store::Cause;
+use holdfast_storage::disk::STATE_FOLDER;
 
 use super::cause::{failed, unfit};
-use super::{DISOWNED, log, origin};
+use super::{DISOWNED, log, origin, outdated};
 
 /// The file whose existence shows that a folder has a state.
-pub(crate) const SUPERBLOCK: &str = "data/superblock";
+pub(crate) const SUPERBLOCK: &str = "superblock";
 
-/// The path of etcd's database in `member`. Holdfast makes a folder there, so that etcd and earlier
-/// releases of Holdfast refuse the directory, and a script that copies the database fails.
-pub(crate) const DATABASE: &str = "snap/db";
+/// The path of etcd's database in `member`, and of Holdfast's state. The state is a folder, so etcd
+/// refuses the directory.
+pub(crate) const DATABASE: &str = STATE_FOLDER;
+
+/// The folder of the state in earlier releases, and among files that were moved aside.
+pub(crate) const FORMER_STATE: &str = "data";
 
 /// A file in `member` that says: the copy of the data from `holdfast` is incomplete.
 pub(super) const MIGRATING: &str = "migrating";
@@ -51,7 +55,7 @@ pub(super) const MIGRATING: &str = "migrating";
 pub(super) const MIGRATED: &str = "migrated";
 
 /// A file in `member` that says: a restore has made the data, and no member has run with it. Only such
-/// data replaces the data in `holdfast`. A start removes the file, which works on a full disk, too.
+/// data replaces the data in `holdfast`. [`super::restored`] says what the file contains.
 pub(super) const RESTORED: &str = "restored";
 
 /// A folder in `holdfast` that collects the data that is given up.
@@ -65,6 +69,11 @@ pub(super) const NEW_LOG: &str = "wal.inside";
 pub(super) const FENCE: &str = "a newer release of Holdfast has used it; start that release, or \
                                 save a snapshot there and restore it with this one\n";
 
+/// The same for `member/disowned`. Without it, 0.1.1 would take the state for lost.
+pub(super) const MEMBER_FENCE: &str = "a newer release of Holdfast keeps the state in \
+                                       member/snap/db. To go back, run this in the data directory: \
+                                       mv member/snap/db member/data && rm member/disowned\n";
+
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Layout {
     pub data_dir: PathBuf,
@@ -77,8 +86,8 @@ pub(crate) struct Layout {
 pub enum State {
     /// The member's data is in `member`, or will be made there.
     InMember,
-    /// `member` has files of etcd. The member's data is in `holdfast`, or will be made there.
-    Beside,
+    /// `member` has the data of etcd. An import copies it into `holdfast`.
+    ToImport,
     /// The member's data is in `holdfast`, and belongs in `member`.
     ToMigrate,
     /// The data in `holdfast` was copied to `member`, and is to be removed.
@@ -117,23 +126,24 @@ impl Layout {
             return Ok(State::Replaced);
         }
         let side_has_data = self.side_has_data()?;
-        if exists(&self.member.join(MIGRATING))? {
+        // etcd may run until its database is moved, so the mark counts only from then on.
+        if exists(&self.member.join(MIGRATING))? && !self.has_database_of_etcd() {
             return side_has_data.then_some(State::ToMigrate).ok_or_else(|| {
                 unfit(format!(
                     "{member} is an incomplete copy of {side}, which has no data any more: put \
-                     {side} back, or remove {member} to start a new member"
+                     {side} back, or move {member} away to start a new member"
                 ))
             });
         }
-        let has_state = exists(&self.member.join(SUPERBLOCK))?;
         Ok(match (self.member_has_own_data()?, self.has_data_of_etcd()?) {
             (true, true) => {
                 return Err(unfit(format!(
-                    "{member} has files of both Holdfast and etcd: do not merge two such \
-                     directories, but replace one with the other"
+                    "{member} has files of both Holdfast and etcd. To go on with Holdfast's data, \
+                     move the files {member}/wal/*.wal away. {}",
+                    outdated::way_back(self, wal_dir)
                 )));
             }
-            (true, false) if has_state && side_has_data => {
+            (true, false) if has_superblock(&self.member)? && side_has_data => {
                 if !exists(&self.member.join(RESTORED))? {
                     self.refuse_rival()?;
                 }
@@ -141,9 +151,9 @@ impl Layout {
             }
             (true, false) => State::InMember,
             (false, true) if origin::is_replaced(self, wal_dir)? => State::Replaced,
-            (false, true) => State::Beside,
+            (false, true) if origin::is_imported(self)? => State::ToMigrate,
+            (false, true) => State::ToImport,
             (false, false) if !side_has_data => State::InMember,
-            (false, false) if self.has_remains_of_etcd()? => State::Beside,
             (false, false) => State::ToMigrate,
         })
     }
@@ -151,7 +161,7 @@ impl Layout {
     /// Refuses to go on if the side folder (`holdfast`) has data, too. Empty folders do not count,
     /// because an earlier release that was refused there may leave them.
     fn refuse_rival(&self) -> Result<(), Cause> {
-        if names(&self.side.join("data"))?.is_empty() {
+        if !has_state_files(&self.side)? {
             return Ok(());
         }
         let (member, side) = (self.member.display(), self.side.display());
@@ -164,8 +174,7 @@ impl Layout {
 
     /// Refuses to create an empty member inside the `member` folder of another data directory.
     pub fn refuse_nesting(&self) -> Result<(), Cause> {
-        if !self.data_dir.join(SUPERBLOCK).exists() || exists(&self.member)? || exists(&self.side)?
-        {
+        if !has_superblock(&self.data_dir)? || exists(&self.member)? || exists(&self.side)? {
             return Ok(());
         }
         Err(unfit(
@@ -177,7 +186,7 @@ impl Layout {
     /// The folder that has the member's data in this state, or will get it.
     pub fn folder(&self, state: State) -> &Path {
         match state {
-            State::Beside | State::ToMigrate => &self.side,
+            State::ToImport | State::ToMigrate => &self.side,
             State::Replaced if self.has_data_of_etcd() == Ok(true) => &self.side,
             State::InMember | State::Migrated | State::Replaced => &self.member,
         }
@@ -185,28 +194,26 @@ impl Layout {
 
     /// Whether `member` has etcd's database or log.
     pub fn has_data_of_etcd(&self) -> Result<bool, Cause> {
-        let (database, log) = (self.member.join(DATABASE), self.member.join("wal"));
-        // Ignore etcd's imported log, which shares `--wal-dir` with Holdfast's log.
-        Ok((exists(&database)? && !database.is_dir())
-            || (!log::is_marked(&log) && has_file(&log, &["wal"])?))
+        let log = self.member.join("wal");
+        // Earlier releases have left etcd's imported log in `--wal-dir`.
+        Ok(self.has_database_of_etcd() || (!log::is_marked(&log) && has_file(&log, &["wal"])?))
     }
 
-    /// Whether `member` has any file that etcd has written.
-    fn has_remains_of_etcd(&self) -> Result<bool, Cause> {
-        Ok(has_file(&self.member.join("snap"), &["snap", "db", "tmp", "broken"])?
-            || has_file(&self.member.join("wal"), &log::EXTENSIONS_OF_ETCD)?)
+    pub fn has_database_of_etcd(&self) -> bool {
+        self.member.join(DATABASE).is_file()
     }
 
     fn member_has_own_data(&self) -> Result<bool, Cause> {
         let log = self.member.join("wal");
         // A log that is marked as a `--wal-dir` belongs to the data in `holdfast`, even if it lies
-        // in `member/wal`.
-        Ok(!names(&self.member.join("data"))?.is_empty()
-            || (!log::is_marked(&log) && has_file(&log, &["seg"])?))
+        // in `member/wal`. A log beside etcd's database is left from a return to etcd.
+        let may_be_own = !log::is_marked(&log) && !self.has_database_of_etcd();
+        Ok(has_state_files(&self.member)? || (may_be_own && has_file(&log, &["seg"])?))
     }
 
     fn side_has_data(&self) -> Result<bool, Cause> {
-        Ok(exists(&self.side.join("data"))? || exists(&self.side.join("wal"))?)
+        let has = |name| exists(&self.side.join(name));
+        Ok(has(FORMER_STATE)? || has("snap")? || has("wal")?)
     }
 
     /// Whether the operator has put a part of the side folder (`holdfast`) on its own file system.
@@ -230,11 +237,15 @@ impl Layout {
         fs::read(self.side.join(DISOWNED)).is_ok_and(|note| note == FENCE.as_bytes())
     }
 
-    /// Whether a restore may fill the directory: it is missing, empty, or as a reset leaves it.
+    /// Whether a restore may fill the directory: it is missing, empty, or as a reset or a failed
+    /// restore leaves it.
     pub fn is_free(&self) -> bool {
         let is_left = |path: &PathBuf| match names(path) {
             _ if is_write_check(path) => true,
-            Ok(inside) if *path == self.member => inside.is_empty() && path.is_dir(),
+            Ok(inside) if *path == self.member => {
+                let is_mark = |file: &PathBuf| file.ends_with("lock") || file.ends_with(RESTORED);
+                inside.iter().all(is_mark) && path.is_dir()
+            }
             Ok(inside) if *path == self.side => {
                 let is_ours = self.is_fenced() || inside == [path.join("lock")];
                 is_ours && self.side_has_data() == Ok(false)
@@ -242,6 +253,46 @@ impl Layout {
             _ => false,
         };
         names(&self.data_dir).is_ok_and(|inside| inside.iter().all(is_left))
+    }
+}
+
+/// The folder that has the state of the member in `folder`, in any layout.
+pub(crate) fn state_in(folder: &Path) -> PathBuf {
+    let former = folder.join(FORMER_STATE);
+    match names(&former) {
+        Ok(files) if files.is_empty() => folder.join(DATABASE),
+        _ => former,
+    }
+}
+
+/// The files in the folder of a state. There are none if the path is etcd's database.
+pub(super) fn state_files(state: &Path) -> Result<Vec<PathBuf>, Cause> {
+    let mut files = if state.is_file() { Vec::new() } else { names(state)? };
+    files.retain(|file| !file.is_dir() && !is_readme(file));
+    Ok(files)
+}
+
+/// Whether this is the text that earlier releases have put into [`DATABASE`].
+pub(super) fn is_readme(file: &Path) -> bool {
+    file.file_stem().is_some_and(|stem| stem == "README")
+}
+
+pub(super) fn has_state_files(folder: &Path) -> Result<bool, Cause> {
+    Ok(!state_files(&state_in(folder))?.is_empty())
+}
+
+pub(crate) fn has_superblock(folder: &Path) -> Result<bool, Cause> {
+    let state = state_in(folder);
+    Ok(!state.is_file() && exists(&state.join(SUPERBLOCK))?)
+}
+
+/// The files that the mark [`RESTORED`] lists.
+pub(super) fn restored_files(member: &Path) -> Result<Vec<PathBuf>, Cause> {
+    let mark = member.join(RESTORED);
+    match fs::read_to_string(&mark) {
+        Ok(list) => Ok(list.lines().map(|file| member.join(file)).collect()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        Err(error) => Err(failed("read", &mark, &error)),
     }
 }
 

@@ -26,10 +26,10 @@ use rustix::fs::{Access, AtFlags, CWD, accessat};
 use tracing::warn;
 
 use super::cause::{advised, failed, unfit};
-use super::layout::{Layout, SUPERBLOCK, exists, has_extension, names};
+use super::layout::{Layout, exists, has_extension, has_state_files, has_superblock, names};
 use super::link::{self, OWNER, is_in};
 use super::steps::{self, REPLACED, Step};
-use super::{Obstacle, exclusive, lost};
+use super::{Obstacle, exclusive, lost, outdated};
 
 /// The file that marks a log directory. It names the data directory that the log belongs to.
 pub(super) const MARK: &str = "data-dir";
@@ -37,7 +37,7 @@ pub(super) const MARK: &str = "data-dir";
 /// The file that ties a log directory to a member's folder. It moves with the log's files.
 pub(super) const ID: &str = "log-id";
 
-pub(super) const EXTENSIONS_OF_ETCD: [&str; 3] = ["wal", "tmp", "broken"];
+const EXTENSIONS_OF_ETCD: [&str; 3] = ["wal", "tmp", "broken"];
 
 /// The name that the old folder `wal` gets when `--wal-dir` names a copy of the log in it.
 const FORMER: &str = "wal.former";
@@ -83,7 +83,7 @@ pub(super) fn succession(folder: &Path, wal_dir: &Path) -> Result<Vec<Step>, Cau
         return Ok(Vec::new());
     }
     let brings_log = !own_files(&link)?.is_empty();
-    if !brings_log && exists(&folder.join(SUPERBLOCK))? {
+    if !brings_log && has_superblock(folder)? {
         // The member's own log was moved to `wal_dir`, by the operator or by these steps.
         return Ok(exists(&moved)?.then_some(Step::Remove(moved)).into_iter().collect());
     }
@@ -174,7 +174,7 @@ pub(super) fn tying(folder: &Path) -> Result<Vec<Step>, Cause> {
 }
 
 /// A line of text that no other data directory has.
-pub(super) fn random_id() -> Result<String, Cause> {
+fn random_id() -> Result<String, Cause> {
     let number = identity::random().map_err(|error| FaultKind::Other.because(error))?;
     Ok(format!("{number:016x}\n"))
 }
@@ -247,7 +247,7 @@ pub(super) fn link_to_log(folder: &Path, wal_dir: Option<&Path>) -> Result<(), O
 fn check_link(folder: &Path, is_named: bool) -> Result<(), Cause> {
     let place = link::place(folder);
     refuse_copy(folder, NAME_IT)?;
-    let is_new = place.is_dir() && !exists(&folder.join(SUPERBLOCK))? && id_in(folder)?.is_none();
+    let is_new = place.is_dir() && !has_superblock(folder)? && id_in(folder)?.is_none();
     if !has_log(&place)? && !is_new {
         return Err(unmounted(folder));
     }
@@ -268,7 +268,9 @@ fn check_flag(folder: &Path, wal_dir: &Path) -> Result<(), Cause> {
     let (link, place) = (folder.join("wal"), link::place(folder));
     let is_there = has_log(wal_dir)?;
     match has_log(&place)? {
-        false if !is_there && link.is_symlink() => return Err(unmounted(folder)),
+        false if !is_there && link.is_symlink() && has_state_files(folder)? => {
+            return Err(unmounted(folder));
+        }
         true if !is_there => {
             refuse_copy(folder, NAME_IT)?;
             return Err(moved(&place, wal_dir));
@@ -283,7 +285,7 @@ fn check_flag(folder: &Path, wal_dir: &Path) -> Result<(), Cause> {
     }
     let has_our_id = compare_ids(folder, wal_dir)?;
     let is_ours = has_our_id || are_same(&link, wal_dir);
-    let is_moved = is_there && exists(&folder.join(SUPERBLOCK))?;
+    let is_moved = is_there && has_superblock(folder)?;
     if !is_ours && !is_moved {
         refuse_filled(wal_dir)?;
     }
@@ -298,12 +300,13 @@ fn check_flag(folder: &Path, wal_dir: &Path) -> Result<(), Cause> {
 }
 
 fn refuse_filled(wal_dir: &Path) -> Result<(), Cause> {
-    // The root of a file system may have the folder `lost+found`. A log of etcd stays here when its
+    // The root of a file system may have the folder `lost+found`. A log of etcd is still here while its
     // data is imported. `--wal-dir` may also be the data directory itself.
     let known = [MARK, "data-dir.new", OWNER, "lost+found", REPLACED, "member", "holdfast"];
     for file in names(wal_dir)? {
         let name = file.file_name().unwrap_or_default().to_string_lossy();
-        let is_aside = lost::is_folder(&name) || is_leftover(&name);
+        let is_aside =
+            lost::is_folder(&name) || is_leftover(&name) || name.starts_with(outdated::FOLDER);
         if !known.contains(&&*name) && !is_aside && !is_etcd_s(&file) {
             return Err(unfit(format!(
                 "--wal-dir {} holds {name} already: choose an empty directory",
@@ -385,7 +388,7 @@ fn real(path: &Path) -> PathBuf {
 }
 
 /// Whether a file is part of a log of etcd. A log that cannot be imported was refused before.
-fn is_etcd_s(name: &Path) -> bool {
+pub(super) fn is_etcd_s(name: &Path) -> bool {
     has_extension(name, &EXTENSIONS_OF_ETCD)
 }
 
@@ -432,6 +435,7 @@ mod tests {
         let refused = link_to_log(&data, Some(&other)).expect_err("is elsewhere");
         assert!(refused.contains("Start with the log where it is, or stop"), "{refused}");
         fs::remove_file(fast.join(MARK)).expect("is there");
+        scratch.write("data/holdfast/snap/db/superblock", "x");
         let refused = link_to_log(&data, Some(&fast)).expect_err("an empty mount point");
         assert!(refused.ends_with("is its disk mounted?"), "{refused}");
     }

@@ -2,7 +2,9 @@
 //!
 //! The files go to `member/lost`. The previous set goes to `member/lost.older`, and still older sets to
 //! `lost.older.1`, `lost.older.2` and so on. Each set may be the last copy of some writes, so none is
-//! deleted. If `data` or `wal` is on another file system, these folders are made inside it.
+//! deleted. If the state or the log is on another file system, these folders are made inside its folder.
+//!
+//! The files that a restored `member` was copied over go the same way ([`super::restored`]).
 //!
 //! Law: from the moment that `member/lost.new` exists, no start reads the files. Each start first
 //! finishes the move, because a part of a log would look like damage.
@@ -17,7 +19,7 @@ use std::path::{Path, PathBuf};
 use holdfast_core::store::Cause;
 
 use super::cause::unfit;
-use super::layout::{exists, is_mounted};
+use super::layout::{DATABASE, FORMER_STATE, exists, is_mounted, restored_files};
 use super::log;
 use super::steps::{Step, inside};
 
@@ -43,13 +45,13 @@ pub(super) fn moving(member: &Path) -> Result<Vec<Step>, Cause> {
     if !exists(&member.join(COLLECTING))? {
         return Ok(steps);
     }
-    for name in ["wal", "data"] {
-        let folder = member.join(name);
-        let is_apart = folder.is_symlink() || is_mounted(&folder);
+    for (path, name) in [("wal", "wal"), (DATABASE, FORMER_STATE), (FORMER_STATE, FORMER_STATE)] {
+        let folder = member.join(path);
+        let mut parts = folder.ancestors().take_while(|part| *part != member);
+        let is_apart = parts.any(|part| part.is_symlink() || is_mounted(part));
         let aside =
             if is_apart { folder.join(COLLECTING) } else { member.join(COLLECTING).join(name) };
-        let mut files = log::own_files(&folder)?;
-        files.retain(|file| !file.ends_with(log::ID));
+        let files = former_files(member, path)?;
         if files.is_empty() && !exists(&aside)? {
             continue;
         }
@@ -61,6 +63,13 @@ pub(super) fn moving(member: &Path) -> Result<Vec<Step>, Cause> {
     }
     steps.extend(rotation(member)?);
     Ok(steps)
+}
+
+/// The files in a folder of `member` that are to be moved. Those of a new restore stay.
+pub(super) fn former_files(member: &Path, folder: &str) -> Result<Vec<PathBuf>, Cause> {
+    let (mut files, kept) = (log::own_files(&member.join(folder))?, restored_files(member)?);
+    files.retain(|file| !file.ends_with(log::ID) && !kept.contains(file));
+    Ok(files)
 }
 
 fn rotation(home: &Path) -> Result<Vec<Step>, Cause> {
@@ -77,7 +86,7 @@ fn rotation(home: &Path) -> Result<Vec<Step>, Cause> {
 }
 
 /// `path` with the lowest numeric suffix that is not in use.
-fn numbered(path: &Path) -> Result<PathBuf, Cause> {
+pub(super) fn numbered(path: &Path) -> Result<PathBuf, Cause> {
     for number in 1..u32::MAX {
         let free = path.with_added_extension(number.to_string());
         if !exists(&free)? {
@@ -105,7 +114,7 @@ mod tests {
             std::os::unix::fs::symlink(&log, member.join("wal")).expect("is made");
             let sets = ["lost.older.1", "lost.older.2", "lost.older", "lost"];
             for set in sets {
-                scratch.write("member/data/superblock", set);
+                scratch.write("member/snap/db/superblock", set);
                 scratch.write("log/1.seg", set);
                 decision(&member).run().expect("is made");
                 let steps = moving(&member).expect("is read");
@@ -125,7 +134,7 @@ mod tests {
                 }
             }
             assert_eq!(log::own_files(&log), Ok(vec![log.join("log-id")]));
-            assert_eq!(log::own_files(&member.join("data")), Ok(Vec::new()));
+            assert_eq!(log::own_files(&member.join(DATABASE)), Ok(Vec::new()));
         }
     }
 }

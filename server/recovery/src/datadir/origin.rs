@@ -1,13 +1,13 @@
-//! Tells whether etcd's files in `member` are the ones that were imported.
+//! Tells whether etcd's files in `member` are the ones that an earlier release has imported. Such a
+//! release left them there, and ran in the side folder.
 //!
-//! An import writes a note with the last entry of etcd's database. If the database ends with
-//! another entry, these are other files. If no etcd has run with them, they are a restore that was
-//! moved in. Otherwise both programs may have acknowledged writes, and the operator must choose.
+//! It wrote a note with the last entry of etcd's database. If the database ends with another entry,
+//! these are other files. If no etcd has run with them, they are a restore that was moved in.
+//! Otherwise both programs may have acknowledged writes, and the operator must choose.
 //!
-//! All restores of etcdutl end with the same entry, and two restores of one snapshot are equal byte
-//! for byte. So a `member` that was imported right after a restore gets a *tag*: a file with a
-//! random number, which the side folder also has. A copy of the data directory keeps the tag, and a
-//! new restore lacks it.
+//! All restores of etcdutl end with the same entry. So a `member` that was imported right after a
+//! restore has a *tag*: a file with a random number, which the side folder also has. A copy of the
+//! data directory keeps the tag, and a new restore lacks it.
 //!
 //! Worked example: the note says 90, the database ends with entry 1, and the log ends in term 1. So
 //! `member` is a restore, and replaces Holdfast's data.
@@ -19,17 +19,16 @@ use holdfast_core::store::Cause;
 use holdfast_etcdfile::Database;
 
 use super::cause::unfit;
-use super::layout::{DATABASE, Layout, SUPERBLOCK, exists, has_file};
+use super::layout::{DATABASE, FORMER_STATE, Layout, SUPERBLOCK, exists, has_file, state_files};
 use super::log;
-use super::steps::Step;
 use crate::datadir::etcd_dir::EtcdDir;
 
 /// A file in `holdfast` that says: the import of etcd's data has begun, or is complete.
-pub(crate) const NOTE: &str = "taken-over";
+pub(super) const NOTE: &str = "taken-over";
 
 /// A file in `holdfast` that says: the import is complete. The import must not be repeated if the
 /// superblock is lost, because etcd's files lack all later writes.
-pub(crate) const DONE: &str = "takeover-done";
+pub(super) const DONE: &str = "takeover-done";
 
 /// The name of the tag (a file with a random number) in both `member` and `holdfast`.
 pub(super) const TAG: &str = "holdfast-tag";
@@ -38,13 +37,23 @@ pub(super) const TAG: &str = "holdfast-tag";
 /// not a restore, so a start need not read its log.
 const RESTORED_ENTRIES_MAX: u64 = 64;
 
+/// Whether the side folder has data that a member may have run with. This release runs no member
+/// there, so it repeats its own interrupted imports.
+pub(super) fn is_imported(layout: &Layout) -> Result<bool, Cause> {
+    let (side, state) = (&layout.side, layout.side.join(FORMER_STATE));
+    let is_interrupted = exists(&side.join(NOTE))? && !exists(&side.join(DONE))?;
+    let has_files = !state_files(&state)?.is_empty()
+        || !exists(&side.join("snap"))? && has_file(&side.join("wal"), &["seg"])?;
+    Ok(exists(&state.join(SUPERBLOCK))? || has_files && !is_interrupted)
+}
+
 /// Whether etcd's files in `member` are a new restore, which replaces the data in `holdfast`.
 ///
 /// # Errors
 /// etcd's files are neither a restore nor the files that were imported.
 pub(super) fn is_replaced(layout: &Layout, wal_dir: Option<&Path>) -> Result<bool, Cause> {
     let database = layout.member.join(DATABASE);
-    if !exists(&layout.side.join(SUPERBLOCK))? || !exists(&database)? {
+    if !exists(&layout.side.join(FORMER_STATE).join(SUPERBLOCK))? || !database.is_file() {
         return Ok(false);
     }
     let (place, member) = (layout.data_dir.display(), layout.member.display());
@@ -78,17 +87,6 @@ pub(super) fn is_replaced(layout: &Layout, wal_dir: Option<&Path>) -> Result<boo
             refusal(format!("{member} was restored or copied after Holdfast took etcd's data over"))
         }
     }
-}
-
-/// The steps that tag etcd's files, if these need a tag and have none.
-pub(super) fn tagging(layout: &Layout, wal_dir: Option<&Path>) -> Result<Vec<Step>, Cause> {
-    let (theirs, ours) = (layout.member.join(TAG), layout.side.join(TAG));
-    let is_taken = exists(&layout.side.join(SUPERBLOCK))?;
-    if (is_taken && exists(&ours)?) || !has_restore(layout, wal_dir) {
-        return Ok(Vec::new());
-    }
-    let tag = log::random_id()?;
-    Ok(vec![Step::Remove(ours.clone()), Step::Write(theirs, tag.clone()), Step::Write(ours, tag)])
 }
 
 /// Opens etcd's data for an import.

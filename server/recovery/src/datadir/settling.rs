@@ -79,7 +79,7 @@ mod tests {
 
         let mut settling = Settling::new(scratch.path(), None);
         let mut is_over = |seconds| settling.is_over(Duration::from_secs(seconds));
-        scratch.write("member/data/superblock", "whole");
+        scratch.write("member/snap/db/superblock", "whole");
         assert!(!is_over(5) && !is_over(6));
         for seconds in 7..20 {
             scratch.write("member/wal/1.seg", &"x".repeat(seconds as usize));

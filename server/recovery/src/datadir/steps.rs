@@ -1,6 +1,6 @@
 //! Changes the layout of a data directory, in steps that a crash may interrupt anywhere.
 //!
-//! Each change is a list of steps. The caller holds the side folder's lock.
+//! Each change is a list of steps. The caller holds the lock of the folder that has the data.
 //!
 //! Laws:
 //!  1. A step is durable before the next one begins.
@@ -22,17 +22,15 @@ use holdfast_core::store::Cause;
 use holdfast_storage::disk::{make_folder, rename_file, sync_name, write_file};
 
 use super::cause::{failed, unfit};
-use super::layout::{DATABASE, FENCE, Layout, MIGRATED, MIGRATING, NEW_LOG, RETIRING, exists};
+use super::layout::{
+    DATABASE, FENCE, FORMER_STATE, Layout, MEMBER_FENCE, MIGRATED, MIGRATING, NEW_LOG, RETIRING,
+    exists, has_file, has_state_files, is_mounted, is_readme, names, state_in,
+};
 use super::origin::{DONE, NOTE, TAG};
-use super::{DISOWNED, log};
+use super::{DISOWNED, link, log};
 
 /// The folder for data that a restore or a reset has replaced. It has only the latest such data.
 pub(super) const REPLACED: &str = "replaced";
-
-/// The text in the folder that stands in the place of etcd's database.
-const README: &str = "Holdfast has no database file. Its data is in the folders data and wal of \
-member.\nThe commands snapshot restore, snapshot status and hashkv of its etcdutl take the data \
-directory of a stopped member.\n";
 
 /// One change in the file system.
 #[derive(Debug)]
@@ -83,31 +81,108 @@ pub(super) fn fence_side(layout: &Layout) -> Vec<Step> {
 }
 
 /// Keeps etcd and earlier releases out of a data directory that has this `member`.
-pub(super) fn fence_member(layout: &Layout) -> Vec<Step> {
-    let database = layout.member.join(DATABASE);
-    let readme = database.join("README");
-    match readme.exists() {
-        true => Vec::new(),
-        false => vec![Step::Folder(database), Step::Write(readme, README.to_owned())],
+pub(super) fn fence_member(member: &Path) -> Vec<Step> {
+    let (note, state) = (member.join(DISOWNED), member.join(DATABASE));
+    let is_open = fs::read(&note).map_or(true, |text| text == FENCE.as_bytes());
+    let write = is_open.then(|| Step::Write(note, MEMBER_FENCE.to_owned()));
+    write.into_iter().chain((!state.is_dir()).then_some(Step::Folder(state))).collect()
+}
+
+/// Removes the notes about a former state and log, if the operator has deleted both to reset the
+/// member.
+pub(super) fn reset(member: &Path) -> Result<Vec<Step>, Cause> {
+    if has_state_files(member)? || has_file(&link::place(member), &["seg"])? {
+        return Ok(Vec::new());
     }
+    Ok(vec![Step::Remove(member.join(log::ID)), Step::Remove(member.join(DISOWNED))])
+}
+
+/// Moves the state of an earlier release from `member/data` to `member/snap/db`.
+pub(super) fn conversion(member: &Path) -> Result<Vec<Step>, Cause> {
+    let (from, to) = (member.join(FORMER_STATE), member.join(DATABASE));
+    if state_in(member) != from {
+        // An empty folder would be in the way of a return to the earlier release.
+        let is_plain = from.is_dir() && !from.is_symlink() && !is_mounted(&from);
+        return Ok(Vec::from_iter(is_plain.then_some(Step::Remove(from))));
+    }
+    if from.is_symlink() && log::are_same(&from, &to) {
+        return Ok(vec![Step::Remove(from)]);
+    }
+    let (old, new) = (from.display(), to.display());
+    if !names(&to)?.iter().all(|file| is_readme(file)) {
+        return Err(unfit(format!(
+            "both {old} and {new} have files. To use {old}, such as a backup or a restore of an \
+             earlier release, move {new} away. To use {new}, move {old} away"
+        )));
+    }
+    if [&from, &member.join("snap"), &to].into_iter().any(|folder| is_mounted(folder)) {
+        return Err(unfit(format!(
+            "the state belongs in {new} now, and cannot be moved there across a mount point. Move \
+             the files of {old} to {new}, or mount their volume there"
+        )));
+    }
+    // The text goes first, because a full disk needs its block for the fence.
+    let mut steps = Vec::from_iter(names(&to)?.into_iter().map(Step::Remove));
+    steps.extend(fence_member(member));
+    match from.is_symlink() {
+        true => steps.extend(linking(&from, to)?.into_iter().chain([Step::Remove(from)])),
+        false => steps.push(Step::Rename(from, to)),
+    }
+    Ok(steps)
+}
+
+/// Replaces `at` by a link to the place that `link` leads to.
+fn linking(link: &Path, at: PathBuf) -> Result<[Step; 2], Cause> {
+    let target = link.canonicalize().map_err(|error| failed("follow", link, &error))?;
+    Ok([Step::Remove(at.clone()), Step::Link { target, at }])
+}
+
+/// Empties the side folder for an import. The folder `snap` shows that the files of the log belong to
+/// an import, so it is there before the first of them, and until the last is gone.
+pub(super) fn unfinished_import(layout: &Layout) -> Result<Vec<Step>, Cause> {
+    let side = &layout.side;
+    let mut files = log::own_files(&link::place(side))?;
+    files.retain(|file| !file.ends_with(log::ID));
+    files.extend(names(&side.join(DATABASE))?);
+    files.extend([FORMER_STATE, NOTE, DONE].map(|name| side.join(name)));
+    let removals = files.into_iter().map(Step::Remove);
+    Ok([Step::Folder(side.join("snap"))].into_iter().chain(removals).collect())
+}
+
+/// Declares that the side folder has the member's data. [`super::outdated::eviction`] and
+/// [`migration`] must follow.
+pub(super) fn announcement(layout: &Layout) -> Result<Vec<Step>, Cause> {
+    let Layout { member, side, .. } = layout;
+    if layout.side_is_apart() {
+        let (member, side) = (member.display(), side.display());
+        return Err(unfit(format!(
+            "the data in {side} belongs in {member}, but is on a file system of its own: move \
+             {member} away, and mount or link that data in its place"
+        )));
+    }
+    if !exists(&member.join(MIGRATING))?
+        && !layout.has_database_of_etcd()
+        && let Some(file) = copies(layout)?.iter().find(|file| file.is_file() && !is_readme(file))
+    {
+        let (file, side) = (file.display(), side.display());
+        return Err(unfit(format!("{file} is in the way of the data in {side}: move one away")));
+    }
+    let mut steps = fence_side(layout);
+    steps
+        .extend([Step::Folder(member.clone()), Step::Write(member.join(MIGRATING), String::new())]);
+    Ok(steps)
 }
 
 /// Copies the side folder's data to `member`. [`commit`] must follow.
 pub(super) fn migration(layout: &Layout) -> Result<Vec<Step>, Cause> {
     let Layout { member, side, .. } = layout;
-    let mut steps = fence_side(layout);
-    steps.push(Step::Folder(member.clone()));
-    steps.push(Step::Write(member.join(MIGRATING), String::new()));
-    steps.extend(fence_member(layout));
-    steps.extend(clearing(layout)?);
-    for name in ["wal", "data"] {
-        let (from, to) = (side.join(name), member.join(name));
+    let mut steps = clearing(layout)?;
+    steps.extend(fence_member(member));
+    for (from, name) in [(side.join("wal"), "wal"), (state_in(side), DATABASE)] {
         if from.is_symlink() {
-            let target = from.canonicalize();
-            let target = target.map_err(|error| failed("follow", &from, &error))?;
-            steps.extend([Step::Remove(to.clone()), Step::Link { target, at: to }]);
+            steps.extend(linking(&from, member.join(name))?);
         } else if exists(&from)? {
-            steps.extend(copying(&from, &to)?);
+            steps.extend(copying(&from, &member.join(name))?);
         }
     }
     Ok(steps)
@@ -120,19 +195,22 @@ pub(super) fn commit(layout: &Layout) -> Step {
 
 /// Removes the files of an incomplete copy. The folders stay, because they may be mount points.
 pub(super) fn clearing(layout: &Layout) -> Result<Vec<Step>, Cause> {
-    let mut paths = Vec::new();
-    for folder in ["data", "wal"].map(|name| layout.member.join(name)) {
-        if folder.is_symlink() {
-            paths.push(folder);
-            continue;
+    let paths = copies(layout)?.into_iter().chain([layout.member.join(log::ID)]);
+    Ok(paths.map(Step::Remove).collect())
+}
+
+/// The files and links in `member` that a migration may have made.
+fn copies(layout: &Layout) -> Result<Vec<PathBuf>, Cause> {
+    let (Layout { member, side, .. }, mut paths) = (layout, Vec::new());
+    for folder in [FORMER_STATE, DATABASE, "wal"].map(|name| member.join(name)) {
+        // The files behind a link that the copy has made are the originals.
+        let is_original = |original: &PathBuf| log::are_same(&folder, original);
+        match [state_in(side), side.join("wal")].iter().any(is_original) {
+            true => paths.extend(folder.is_symlink().then_some(folder)),
+            false => paths.extend(log::own_files(&folder)?),
         }
-        let files = log::own_files(&folder)?;
-        if !files.is_empty() && !exists(&layout.member.join(MIGRATING))? {
-            return Err(unfit(format!("{} is not empty", folder.display())));
-        }
-        paths.extend(files);
     }
-    Ok(paths.into_iter().map(Step::Remove).collect())
+    Ok(paths)
 }
 
 /// The steps that give up the data of the side folder (`holdfast`). The data is removed after a
@@ -151,7 +229,7 @@ pub(super) fn retirement(layout: &Layout) -> Result<Vec<Step>, Cause> {
     let (retiring, migrated) = (layout.side.join(RETIRING), layout.member.join(MIGRATED));
     let mut steps = fence_side(layout);
     steps.push(Step::Folder(retiring.clone()));
-    for name in ["data", "wal", NOTE, DONE, TAG, NEW_LOG, log::ID, "probe"] {
+    for name in [FORMER_STATE, "snap", "wal", NOTE, DONE, TAG, NEW_LOG, log::ID, "probe"] {
         let path = layout.side.join(name);
         if name == "wal" && path.is_symlink() {
             // Remove only the link. The directory of `--wal-dir` stays in use for the member's new log.

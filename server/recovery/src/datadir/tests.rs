@@ -92,24 +92,25 @@ fn a_path_that_is_not_a_usable_directory_is_refused() {
 fn no_member_starts_from_an_unfinished_restore() {
     let scratch = Scratch::new("unfinished-restore");
     let dir = || DataDir::prepare(scratch.path()).expect("is usable");
-    drop(dir().open(FileOptions::default()).expect("a restore begins"));
+    dir().mark_restore().expect("is marked");
     for _ in 0..2 {
         let error =
             dir().served().open(FileOptions::default()).map(drop).expect_err("has no state");
         assert!(error.contains("restore again"), "{error}");
+        drop(dir().open(FileOptions::default()).expect("the restore goes on"));
     }
-    scratch.write("member/data/superblock", "the last file of the restore");
+    scratch.write("member/snap/db/superblock", "the last file of the restore");
     dir().served().open(FileOptions::default()).expect("is complete");
 }
 
 #[test]
 fn no_new_member_starts_inside_the_folder_of_another() {
     let scratch = Scratch::new("too-deep");
-    scratch.write("member/data/superblock", "a state");
+    scratch.write("member/snap/db/superblock", "a state");
     let inner = scratch.path().join("member");
     let open = || DataDir::prepare(&inner)?.served().open(FileOptions::default());
     assert!(open().is_err_and(|error| error.contains("name the directory above")));
     assert!(!inner.join("member").exists());
-    scratch.write("member/member/data/superblock", "a member that has run here");
+    scratch.write("member/member/snap/db/superblock", "a member that has run here");
     open().expect("existing data keeps opening");
 }

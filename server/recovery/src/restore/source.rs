@@ -1,4 +1,4 @@
-//! Opens the source of a restore, and checks what can be checked before any file is made.
+//! Opens the source of a restore, and checks what can be checked before its data is copied.
 //!
 //! Worked example: a directory is named. It has no superblock of Holdfast, but `member/snap/db`. So
 //! the source is the data of a stopped etcd.
@@ -10,7 +10,7 @@ use holdfast_etcdfile::database_bytes;
 use holdfast_member::restore::check;
 use holdfast_settings::go_notation;
 
-use super::stopped::{Stopped, data_dir_of};
+use super::stopped::{Stopped, data_dir_of, is_bare_state};
 use super::{Order, Source};
 #[cfg(feature = "archive")]
 use super::{archived::Archived, moment::ArchiveMoment};
@@ -71,7 +71,7 @@ impl OpenSource {
 
 /// Opens a snapshot, or makes a temporary one from the directory of a stopped Holdfast.
 pub fn open_snapshot(path: &Path) -> Result<File, String> {
-    match Stopped::open(path, false)? {
+    match Stopped::open(path, is_bare_state(path))? {
         Some(stopped) => stopped.snapshot_file(),
         None if path.is_dir() => Err(format!(
             "{} has no data of Holdfast: name a snapshot, or etcd's member/snap/db",

@@ -32,16 +32,17 @@ use holdfast_member::backup::making::Making;
 use holdfast_member::driver::recovery::complete_copied_log;
 use holdfast_member::identity;
 use holdfast_storage::disk::{Disk, shows_damage};
-use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions, Inspection, ValueCache};
+use holdfast_storage::engine::{
+    CopiedStates, Engine, EngineIdentity, EngineOptions, Inspection, ValueCache,
+};
 use holdfast_storage::snapshot::Snapshot;
 use holdfast_storage::wal::{
     LogInspection, RecoveredLog, RecoveryNote, Salvage, Wal, WalIdentity, WalOptions,
 };
 
 use crate::datadir::cause::advised;
-use crate::datadir::layout::{DATABASE, Layout, SUPERBLOCK, State, has_file};
+use crate::datadir::layout::{self, DATABASE, Layout, SUPERBLOCK, State, has_file, state_in};
 use crate::datadir::log::{check_id, refuse_copy};
-use crate::datadir::origin::DONE;
 use crate::datadir::{interrupted, link};
 use overlay::Overlay;
 
@@ -67,6 +68,13 @@ impl Stopped {
     pub fn open(path: &Path, may_skip_log: bool) -> Result<Option<Stopped>, String> {
         let Some(folder) = folder_of(path, has_superblock)? else { return Ok(None) };
         let _locks = locks(&folder)?;
+        if is_bare_state(&folder) && !may_skip_log {
+            return Err(format!(
+                "{} is a copy of member/snap/db. If its member was not stopped in order, the copy \
+                 may lack the writes of the last minute: add --skip-hash-check to accept that",
+                folder.display()
+            ));
+        }
         let state = read(&folder, may_skip_log);
         let advice = "`holdfast util salvage` saves all that can be read";
         let damaged = |why| format!("{}: {why}. {advice}", folder.display());
@@ -177,14 +185,19 @@ fn no_member(path: &Path) -> String {
     }
 }
 
+/// Whether `folder` is a copy of `member/snap/db` alone, which has no log.
+pub(super) fn is_bare_state(folder: &Path) -> bool {
+    folder.join(SUPERBLOCK).exists() && !folder.ends_with(DATABASE)
+}
+
 fn has_superblock(folder: &Path) -> bool {
-    folder.join(SUPERBLOCK).exists()
+    is_bare_state(folder) || layout::has_superblock(folder) == Ok(true)
 }
 
 fn has_any_file(folder: &Path) -> bool {
     let has = |path: PathBuf, kinds: &[&str]| has_file(&path, kinds) == Ok(true);
     has_superblock(folder)
-        || has(folder.join("data"), &["values", "manifest"])
+        || has(state_in(folder), &["values", "manifest"])
         || has(link::place(folder), &["seg"])
 }
 
@@ -217,7 +230,7 @@ fn folder_of(path: &Path, has_data: fn(&Path) -> bool) -> Result<Option<PathBuf>
     let text = |cause| advised(cause, data_dir);
     let has_data_of_etcd = || layout.has_data_of_etcd().map_err(text);
     let folder = match layout.state(Some(&layout.side.join("wal"))) {
-        Ok(State::Replaced) if has_data_of_etcd()? => return Ok(None),
+        Ok(State::Replaced | State::ToImport) if has_data_of_etcd()? => return Ok(None),
         Ok(state) => layout.folder(state),
         // The path points into `member`, so the operator has chosen etcd's data.
         Err(why) if path != data_dir && has_data_of_etcd()? => {
@@ -226,15 +239,12 @@ fn folder_of(path: &Path, has_data: fn(&Path) -> bool) -> Result<Option<PathBuf>
         }
         Err(why) => return Err(text(why)),
     };
-    let is_lost = folder == layout.side.as_path() && !has_state(&folder);
-    if is_lost
-        && (folder.join(DONE).exists() || has_file(&link::place(folder), &["seg"]).map_err(text)?)
-    {
+    if folder == layout.side.as_path() && !has_state(&folder) {
         return Err(format!(
             "{} is missing, so Holdfast's data cannot be read: restore a snapshot. Any files of \
              etcd in {} lack all writes to Holdfast. To read them anyway, copy them to another \
              directory",
-            folder.join(SUPERBLOCK).display(),
+            state_in(folder).join(SUPERBLOCK).display(),
             layout.member.display()
         ));
     }
@@ -288,6 +298,9 @@ fn read(folder: &Path, may_skip_log: bool) -> Result<(Snapshot, Option<Time>), S
     {
         eprintln!("Warning: this copy ends at {last}, and its original had entries up to {tail}.");
     }
+    if is_bare_state(folder) {
+        choose_complete_state(&disk, identity).map_err(text)?;
+    }
     let mut engine = Engine::open(disk.clone(), identity, engine_options()).map_err(text)?;
     let recovered = check_id(folder).and_then(|()| check_no_loss(folder)).and_then(|()| {
         Wal::reopen(&*disk, whose, WalOptions::default(), engine.mark().applied).map_err(text)
@@ -295,6 +308,10 @@ fn read(folder: &Path, may_skip_log: bool) -> Result<(Snapshot, Option<Time>), S
     let revision = engine.mark().revision.0;
     let (time, log) = match recovered {
         Ok((wal, log)) => (last_time(&wal, &*disk), log),
+        Err(_) if is_bare_state(folder) => {
+            eprintln!("This copy of member/snap/db has no log, and ends with revision {revision}.");
+            (None, RecoveredLog::default())
+        }
         Err(fault) if may_skip_log => {
             eprintln!("Warning: {fault}. All changes after revision {revision} are left out.");
             (None, RecoveredLog::default())
@@ -318,6 +335,14 @@ fn read(folder: &Path, may_skip_log: bool) -> Result<(Snapshot, Option<Time>), S
     Ok((engine.publish(), time))
 }
 
+/// A checkpoint may have ended during a copy. The superblock then names files that the copy lacks.
+fn choose_complete_state(disk: &Arc<dyn Disk>, identity: EngineIdentity) -> Result<(), Fault> {
+    let states = CopiedStates::find(disk, identity, &disk.list("data").unwrap_or_default());
+    let Some(mut states) = states.filter(|states| states.lacking.is_some()) else { return Ok(()) };
+    states.choose_complete_state(&engine_options());
+    states.save_choice()
+}
+
 pub(super) fn engine_options() -> EngineOptions {
     EngineOptions { cache: Arc::new(ValueCache::new(CACHE_BYTES)), ..EngineOptions::default() }
 }
@@ -329,10 +354,10 @@ pub(super) fn log_identity(EngineIdentity { cluster, member }: EngineIdentity) -
 /// Refuses a log that is known to have lost entries, until it has them again.
 fn check_no_loss(folder: &Path) -> Result<(), String> {
     let files = [Salvage::unfinished_file(), Salvage::file(), Salvage::named_tail_file()]
-        .map(|file| file.to_string());
+        .map(|file| Overlay::path(folder, file.folder()).join(file.name()));
     let cause = "the log was damaged or rolled back, and may lack acknowledged entries. Use the data of another member";
-    match files.into_iter().find(|file| folder.join(file).exists()) {
-        Some(file) => Err(format!("{file} exists: {cause}")),
+    match files.into_iter().find(|file| file.exists()) {
+        Some(file) => Err(format!("{} exists: {cause}", file.display())),
         None => Ok(()),
     }
 }

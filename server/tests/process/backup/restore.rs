@@ -97,7 +97,7 @@ async fn a_restored_member_goes_on_where_the_snapshot_was_made() {
 
 #[test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
-fn a_damaged_snapshot_is_refused_and_leaves_nothing() {
+fn a_damaged_snapshot_is_refused_and_leaves_only_the_mark() {
     let place = Server::prepare("restore-damaged", &[]);
     let file = unpacked(&place, "storage/etcdfile/tests/fixtures/3.7.db.gz");
     let whole = fs::read(&file).expect("it is there");
@@ -107,7 +107,8 @@ fn a_damaged_snapshot_is_refused_and_leaves_nothing() {
     let refused = |more: &[&str]| {
         let (succeeded, text) = run("util", &[&args[..], more].concat());
         assert!(!succeeded && text.starts_with("Error: "), "{text}");
-        assert!(!data_dir.exists(), "{text}");
+        let left = fs::read_dir(data_dir.join("member")).expect("is there").count();
+        assert!(left == 2 && data_dir.join("member/restored").exists(), "{text}");
         text
     };
     // A byte in the middle of a large value. Only the checksum can reveal the change.

@@ -96,59 +96,124 @@ async fn a_member_goes_on_with_the_data_of_etcd() {
 
         server.kill();
         start(&mut server).await;
-        server.says("member is not used any more").await;
+        server.says("etcd-outdated are outdated").await;
         assert_eq!(ctl(&server, ROOT, &["get", "new"]), "new\n1\n");
         has_hashes(&server, version);
         for (file, packed) in [(DATABASE, "db.gz"), (LOG, "wal.gz")] {
-            let left = fs::read(data_dir.join(file)).expect("is there");
+            let left = data_dir.join(file.replace("member", "member/etcd-outdated"));
+            let left = fs::read(left).expect("is there");
             assert!(left == fixture(version, packed), "{file} of {version} is as it was");
         }
 
         server.kill();
-        fs::write(data_dir.join("holdfast/taken-over"), "1").expect("is written");
-        has_all(&server.refuses(), &["an etcd has run in", "holdfast away"]);
-        let database = data_dir.join(DATABASE).display().to_string();
-        has_all(&run("util", &["hashkv", &database]).1, &["Warning: reading etcd's files"]);
-
-        fs::remove_dir_all(data_dir.join("member")).expect("etcd's files may be deleted");
+        fs::remove_dir_all(data_dir.join("member/etcd-outdated")).expect("they may be deleted");
         start(&mut server).await;
         assert_eq!(ctl(&server, ROOT, &["get", "new"]), "new\n1\n");
+
+        server.kill();
+        fs::remove_dir_all(data_dir.join("member")).expect("is there");
+        start(&mut server).await;
+        assert_eq!(crate::rig::ctl(&server, &["get", "", "--prefix"]), "", "the member is reset");
     }
 }
 
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn an_interrupted_import_starts_over() {
-    let (mut server, data_dir) = etcd("import-again", "3.7");
-    let segment = data_dir.join("holdfast/wal/0000000000000001.seg");
-    write(&segment, b"half of a log");
-    // Without the file `taken-over`, this could be the log of a member that has lost its superblock.
-    has_all(&server.refuses(), &["data/superblock is missing"]);
-    write(&data_dir.join("holdfast/taken-over"), b"4");
+    // The first files are those of an earlier release.
+    for files in [["taken-over", "data/peers"], ["snap/db/superblock", "../member/migrating"]] {
+        let (mut server, data_dir) = etcd("import-again", "3.7");
+        for file in files.into_iter().chain(["wal/0000000000000001.seg"]) {
+            write(&data_dir.join("holdfast").join(file), b"4");
+        }
+        start(&mut server).await;
+        has_hashes(&server, "3.7");
+    }
+}
+
+/// A directory in which an earlier release has imported etcd's data, and has put the key `new`.
+async fn imported_earlier(name: &str) -> (Server, PathBuf) {
+    let (mut server, data_dir) = etcd(name, "3.7");
     start(&mut server).await;
-    has_hashes(&server, "3.7");
+    assert_eq!(ctl(&server, ROOT, &["put", "new", "1"]), "OK\n");
+    server.kill();
+    for (from, to) in [
+        (DATABASE, "holdfast/data"),
+        ("member/wal", "holdfast/wal"),
+        ("member/etcd-outdated", "etcd"),
+        ("member", "unused"),
+        ("etcd", "member"),
+    ] {
+        rename_file(&data_dir.join(from), &data_dir.join(to)).expect("is moved");
+    }
+    let database = Database::open(fixture("3.7", "db.gz")).expect("is sound");
+    let index = database.consistent_index().expect("is sound");
+    write(&data_dir.join("holdfast/taken-over"), index.to_string().as_bytes());
+    write(&data_dir.join("holdfast/takeover-done"), b"");
+    (server, data_dir)
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
+async fn the_import_of_an_earlier_release_is_converted_unless_etcd_has_run_since() {
+    let (mut server, data_dir) = imported_earlier("import-earlier").await;
+    let note = data_dir.join("holdfast/taken-over");
+    let noted = fs::read(&note).expect("is there");
+    write(&note, b"1");
+    has_all(&server.refuses(), &["an etcd has run in", "holdfast away"]);
+    let database = data_dir.join(DATABASE).display().to_string();
+    has_all(&run("util", &["hashkv", &database]).1, &["Warning: reading etcd's files"]);
+    write(&note, &noted);
+    start(&mut server).await;
+    assert_eq!(ctl(&server, ROOT, &["get", "new"]), "new\n1\n");
+    assert!(data_dir.join(DATABASE).is_dir() && !data_dir.join("holdfast/data").exists());
 }
 
 #[tokio::test]
 async fn a_member_that_has_lost_its_superblock_does_not_go_back_to_the_data_of_etcd() {
-    let (mut server, data_dir) = etcd("import-lost", "3.7");
-    start(&mut server).await;
-    assert_eq!(ctl(&server, ROOT, &["put", "new", "1"]), "OK\n");
-    server.kill();
-    fs::remove_file(data_dir.join("holdfast/data/superblock")).expect("is there");
-    start(&mut server).await;
-    assert_eq!(ctl(&server, ROOT, &["get", "new"]), "new\n1\n");
-    server.kill();
+    let (mut server, data_dir) = imported_earlier("import-lost").await;
     for file in ["holdfast/data/superblock", "holdfast/wal/end"] {
         fs::remove_file(data_dir.join(file)).expect("is there");
     }
-    has_all(&server.refuses(), &["data/superblock is missing"]);
     let target = data_dir.with_extension("rescued").display().to_string();
     for source in [data_dir.clone(), data_dir.join("member"), data_dir.join(DATABASE)] {
         let source = source.display().to_string();
         let (succeeded, said) =
             run("util", &["snapshot", "restore", &source, "--data-dir", &target]);
         assert!(!succeeded && said.contains("data/superblock is missing"), "{said}");
+    }
+    has_all(&server.refuses(), &["snap/db/superblock is missing"]);
+}
+
+/// kubeadm copies its backup of etcd over the directory when an upgrade has failed.
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
+async fn the_logged_command_puts_the_files_of_etcd_back() {
+    for has_wal_dir in [false, true] {
+        let (mut server, data_dir) = etcd("import-back", "3.7");
+        let mut log = data_dir.join(LOG);
+        if has_wal_dir {
+            let wal_dir = data_dir.with_extension("wal");
+            rename_file(&data_dir.join("member/wal"), &wal_dir).expect("is moved");
+            server.layout.flags = vec![format!("--wal-dir={}", wal_dir.display())];
+            log = wal_dir.join(log.file_name().expect("has a name"));
+        }
+        for _ in 0..2 {
+            start(&mut server).await;
+            assert_eq!(ctl(&server, ROOT, &["get", "new"]), "");
+            assert_eq!(ctl(&server, ROOT, &["put", "new", "1"]), "OK\n");
+            server.kill();
+            assert!(!log.exists() && data_dir.join(DATABASE).is_dir());
+            let said = server.said();
+            let (_, command) = said.split_once("stop Holdfast and run: ").expect("is logged");
+            let command = command.split(['"', '\n']).next().expect("has an end");
+            write(&log, &fixture("3.7", "wal.gz"));
+            if !has_wal_dir {
+                has_all(&server.refuses(), &["both Holdfast and etcd", command]);
+            }
+            assert!(Command::new("sh").args(["-c", command]).status().expect("runs").success());
+            assert!(fs::read(data_dir.join(DATABASE)).expect("is back") == fixture("3.7", "db.gz"));
+        }
     }
 }
 

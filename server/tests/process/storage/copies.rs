@@ -22,7 +22,7 @@ async fn count(mut kv: KvClient) -> i64 {
     kv.range(range("key-", "key.")).await.expect("is read").into_inner().count
 }
 
-/// Rewrites a key until a checkpoint has all earlier writes. Stopping may not write a checkpoint.
+/// Rewrites a key until a checkpoint has all earlier writes.
 async fn save_in_checkpoint(server: &Server) {
     let saved = || server.layout.log_text(0).matches("saved snapshot to disk").count();
     // Wait for three checkpoints: one may not be logged yet, and another may be under way.
@@ -128,7 +128,7 @@ async fn a_backup_starts_among_later_files_and_keeps_them() {
         write(&mut server.kv().await, 10..40).await;
         save_in_checkpoint(&server).await;
         server.stop().await;
-        let mut later = files(&member.join("data"));
+        let mut later = files(&member.join("snap/db"));
         later.retain(|path, _| !backup.contains_key(path));
         unpack(&backup, is_in_place);
         server.restart().await;

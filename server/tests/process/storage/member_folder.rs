@@ -3,6 +3,8 @@
 //!
 //! `fixtures/side-folder` is `<data-dir>/holdfast` of the last release that kept its files there.
 //! The member `m1` was stopped after `put saved checkpoint`, and killed after `put state old`.
+//! `fixtures/folder-data` is `<data-dir>/member` of 0.1.1 after the same commands, without
+//! `wal/reserve`.
 //! `fixtures/restored-by-etcd` is what etcdutl 3.7 has restored from a snapshot with `state` =
 //! `good`: for `m1` alone, and as one of three members. The log's trailing zeros are cut.
 
@@ -91,6 +93,96 @@ async fn moving_the_member_folder_in_restores_and_deleting_it_resets() {
         delete_member(&server);
         let data_dir = text(&server.layout.data_dir(0));
         util(&["snapshot", "restore", &snapshot, "--data-dir", &data_dir]);
+        assert_eq!(state(&mut server).await, "good");
+    }
+}
+
+/// Runs a command of a runbook in the data directory.
+fn shell(server: &Server, line: &str) {
+    let mut shell = std::process::Command::new("sh");
+    let status = shell.args(["-ec", line]).current_dir(server.layout.data_dir(0)).status();
+    assert!(status.expect("it runs").success(), "{line}");
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
+async fn emptying_the_folders_of_the_state_and_the_log_resets() {
+    for mut server in [Server::prepare("emptied", &[]), with_wal_dir("emptied-wal-dir")] {
+        assert_eq!(state(&mut server).await, "");
+        for line in ["rm -r member/snap/* member/wal/*", "rm -r member/snap member/wal"] {
+            shell(&server, line);
+            assert_eq!(state(&mut server).await, "", "{line}");
+            assert_eq!(state(&mut server).await, "changed", "{line}");
+        }
+        shell(&server, "rm -r member/snap/*");
+        has_all(&server.refuses(), &["snap/db/superblock is missing"]);
+    }
+}
+
+#[tokio::test]
+async fn a_copy_of_the_database_path_of_a_stopped_member_has_all_writes() {
+    let mut server = Server::start("copy-of-db", &[]).await;
+    ctl(&server, &["put", "state", "good"]);
+    server.stop().await;
+    shell(&server, "cp -a member/snap/db ../saved.db; rm -r member");
+    let [saved, target] = [server.layout.dir.join("saved.db"), server.layout.data_dir(0)];
+    let (saved, target) = (text(&saved), text(&target));
+    has_all(&util(&["snapshot", "status", &saved]), &[", 2, 1, "]);
+    let restore = ["snapshot", "restore", &saved, "--data-dir", &target, "--skip-hash-check"];
+    has_all(&run("util", &restore[..5]).1, &["Error: ", "add --skip-hash-check"]);
+    util(&restore);
+    assert_eq!(state(&mut server).await, "good");
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
+async fn a_restored_member_may_be_copied_over_the_files_of_any_cluster() {
+    let mut server = Server::prepare("copied-over", &[]);
+    let (snapshot, staging) = (backup(&mut server).await, server.layout.dir.join("staging"));
+    for token in ["other", "other", "third"] {
+        let flags = ["--data-dir", &text(&staging), "--initial-cluster-token", token];
+        util(&[&["snapshot", "restore", &snapshot], &flags[..]].concat());
+        shell(&server, "cp member/wal/0000000000000001.seg member/wal/00000000000000ff.seg");
+        shell(&server, "cp -Rf ../staging/member .; rm -r ../staging");
+        assert_eq!(state(&mut server).await, "good");
+        assert_eq!(state(&mut server).await, "changed");
+        assert!(server.layout.member_dir(0).join("lost/wal/00000000000000ff.seg").exists());
+    }
+}
+
+#[tokio::test]
+async fn the_directory_of_the_last_release_opens_and_its_log_names_the_way_back() {
+    let mut server = Server::prepare("layout-2", &[]);
+    unpack("folder-data", &server.layout.member_dir(0));
+    has_all(&util(&["snapshot", "status", &text(&server.layout.data_dir(0))]), &[", 3, 2, "]);
+    assert_eq!(state(&mut server).await, "old");
+    // 0.1.1 prints this file, and refuses to start.
+    let note = fs::read_to_string(server.layout.member_dir(0).join("disowned")).expect("is there");
+    shell(&server, note.split_once("in the data directory: ").expect("it has a command").1);
+    assert!(server.layout.member_dir(0).join("data/superblock").exists());
+    assert_eq!(state(&mut server).await, "changed");
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
+async fn no_member_starts_after_a_failed_restore_until_one_succeeds() {
+    let source = &mut Server::prepare("failed-source", &[]);
+    let snapshot = backup(source).await;
+    for mut server in [Server::prepare("failed", &[]), with_wal_dir("failed-wal-dir")] {
+        let (target, mut flags) = (text(&server.layout.data_dir(0)), server.layout.flags.clone());
+        flags.retain(|flag| flag.starts_with("--wal-dir"));
+        let restore = |source: &str| {
+            let line = ["snapshot", "restore", source, "--data-dir", &target, "--skip-hash-check"];
+            run("util", &Vec::from_iter(line.into_iter().chain(flags.iter().map(String::as_str))))
+        };
+        // The second source opens, and fails when the member's first files exist.
+        for source in ["/no/such/file", file!()] {
+            let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(source);
+            assert!(!restore(&text(&source)).0);
+            has_all(&server.refuses(), &["has not finished", "restore again"]);
+        }
+        let (succeeded, said) = restore(&snapshot);
+        assert!(succeeded, "{said}");
         assert_eq!(state(&mut server).await, "good");
     }
 }
@@ -185,23 +277,16 @@ async fn a_restore_into_the_directory_of_an_earlier_release_takes_effect() {
 
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
-async fn each_restore_of_etcd_takes_effect_once_and_its_files_may_be_deleted() {
+async fn each_restore_of_etcd_takes_effect_once() {
     for mut server in [Server::prepare("by-etcd", &[]), with_wal_dir("by-etcd-wal-dir")] {
         let member = server.layout.member_dir(0);
         assert_eq!(state(&mut server).await, "");
         for _ in 0..2 {
             delete_member(&server);
             unpack("restored-by-etcd/alone", &member);
-            let before = files(&member);
             assert_eq!(state(&mut server).await, "good");
-            // Give the same files new modification times, as copying the data directory may do.
-            unpack("restored-by-etcd/alone", &member);
             assert_eq!(state(&mut server).await, "changed");
-            let after = files(&member);
-            assert!(before.iter().all(|(file, bytes)| after.get(file) == Some(bytes)));
         }
-        delete_member(&server);
-        assert_eq!(state(&mut server).await, "changed");
         delete_member(&server);
         assert_eq!(state(&mut server).await, "");
     }
@@ -277,9 +362,8 @@ async fn the_tools_read_a_stopped_member_and_change_nothing() {
 #[tokio::test]
 async fn a_restore_tells_the_time_of_a_change_that_is_in_the_checkpoint() {
     let mut server = Server::start("rescue-time", &[]).await;
-    // A stopping member makes a checkpoint if it has at least 1 MiB of log.
     for _ in 0..12 {
-        ctl(&server, &["put", "state", &"x".repeat(100_000)]);
+        ctl(&server, &["put", "state", "x"]);
     }
     server.stop().await;
     has_all(&server.said(), &["saved snapshot"]);

@@ -76,7 +76,7 @@ async fn a_member_serves_only_while_none_of_its_folders_is_moved_away() {
     let (log, aside) = (server.layout.dir.join("log"), server.layout.dir.join("aside"));
     server.layout.flags.push(format!("--wal-dir={}", log.display()));
     server.restart().await;
-    let data = server.layout.member_dir(0).join("data");
+    let data = server.layout.member_dir(0).join("snap/db");
     for folder in [server.layout.data_dir(0), data.clone(), log] {
         rename_file(&folder, &aside).expect("is moved");
         refuses_writes(&mut server).await;

@@ -11,7 +11,7 @@ use crate::rig::{Server, ctl, has_all, run, util};
 async fn foreign_files_neither_block_a_start_nor_are_removed() {
     let mut server = Server::prepare("foreign-files", &[]);
     let (mut foreign, mut locks) = (Vec::new(), Vec::new());
-    for folder in ["", "wal", "data"].map(|name| server.layout.member_dir(0).join(name)) {
+    for folder in ["", "wal", "snap/db"].map(|name| server.layout.member_dir(0).join(name)) {
         fs::create_dir_all(folder.join("folder.new")).expect("is made");
         symlink("nowhere", folder.join("dangling")).expect("is made");
         assert!(Command::new("mkfifo").arg(folder.join("pipe")).status().expect("runs").success());

@@ -143,7 +143,7 @@ impl Damaged {
 /// Finds a file whose name contains `kind`, and a used byte in it: in the log, a byte of `key`.
 pub(super) fn place(member: &Path, kind: &str, key: &[u8]) -> Option<(PathBuf, usize)> {
     let folders =
-        ["data", "wal"].map(|folder| fs::read_dir(member.join(folder)).expect("is listed"));
+        ["snap/db", "wal"].map(|folder| fs::read_dir(member.join(folder)).expect("is listed"));
     let files = folders.into_iter().flatten().map(|entry| entry.expect("is listed").path());
     let mut files: Vec<_> = files
         .filter(|file| file.file_name().is_some_and(|name| name.to_string_lossy().contains(kind)))

@@ -73,12 +73,6 @@ impl Lone {
     /// Stops the member with a checkpoint of all its writes.
     async fn save(&mut self) {
         self.server.stop().await;
-        fs::remove_file(self.server.layout.log(0)).expect("is removed");
-        self.server.layout.flags.push("--snapshot-count=1".into());
-        self.server.restart().await;
-        self.server.says("saved snapshot").await;
-        self.server.stop().await;
-        self.server.layout.flags.pop();
     }
 
     async fn checkpoint(&mut self) {
@@ -134,7 +128,7 @@ impl Lone {
 
     /// The files whose names end like this, in the member's two folders.
     fn files(&self, ending: &str) -> Vec<PathBuf> {
-        let folders = ["data", "wal"].map(|name| self.server.layout.member_dir(0).join(name));
+        let folders = ["snap/db", "wal"].map(|name| self.server.layout.member_dir(0).join(name));
         let all = folders.iter().flat_map(|folder| fs::read_dir(folder).expect("is listed"));
         let all = all.map(|entry| entry.expect("is listed").path());
         all.filter(|file| text(file).ends_with(ending)).collect()
@@ -277,7 +271,7 @@ async fn damaged_values_cost_only_their_keys() {
 
     let (file, offset) = lone.value(".values", HOSTILE);
     let bit = lone.examine(&[Damage::Bit((file.clone(), offset))], &[]);
-    let place = format!("damage in data/{} at offset ", name(&file));
+    let place = format!("damage in snap/db/{} at offset ", name(&file));
     let lost = bit.is(
         (3, 3),
         &[&place, "reads of these values fail", "util salvage"],
@@ -290,7 +284,7 @@ async fn damaged_values_cost_only_their_keys() {
     );
 
     let middle = lone.value(".values", "bulk-2050");
-    let place = format!("damage in data/{} at offset ", name(&middle.0));
+    let place = format!("damage in snap/db/{} at offset ", name(&middle.0));
     let zeroes = lone.examine(&[Damage::Zeroes(middle.clone())], &[]);
     assert!((1..400).contains(&zeroes.is((3, 3), &[&place], &["lost the history"]).len()));
     let cut = lone.examine(&[Damage::Cut(middle)], &[]);
@@ -343,11 +337,11 @@ async fn a_damaged_index_manifest_or_superblock_costs_no_key() {
     let nothing = ["nothing is lost"];
     let copy = lone.examine(&[Damage::Bit((superblock.clone(), 16_400))], &[]);
     assert!(
-        copy.is((2, 0), &["data/superblock at offset 16384", "a start succeeds"], &nothing)
+        copy.is((2, 0), &["snap/db/superblock at offset 16384", "a start succeeds"], &nothing)
             .is_empty()
     );
     let outcome = lone.examine(&[Damage::Deleted(superblock)], &[]);
-    assert!(outcome.is((2, 0), &["data/superblock", "a start succeeds"], &nothing).is_empty());
+    assert!(outcome.is((2, 0), &["snap/db/superblock", "a start succeeds"], &nothing).is_empty());
     let outcome = lone.examine(&[Damage::Deleted(manifest)], &[]);
     assert!(outcome.is((3, 0), &refused, &nothing).is_empty());
     let leaf = lone.examine(&[Damage::Zeroes((pages.clone(), 4096))], &[]);
@@ -446,7 +440,7 @@ async fn a_log_with_all_entries_makes_up_for_the_whole_checkpoint() {
     let kinds = [".values", ".pages", ".manifest", "superblock"];
     let all: Vec<_> = kinds.iter().flat_map(|kind| lone.files(kind)).map(Damage::Deleted).collect();
     let outcome = lone.examine(&all, &[]);
-    assert!(outcome.is((3, 0), &["data/superblock"], &["revision 12, 9 keys"]).is_empty());
+    assert!(outcome.is((3, 0), &["snap/db/superblock"], &["revision 12, 9 keys"]).is_empty());
 }
 
 /// A file in place of a folder causes an I/O error that is not damage, even for root.
@@ -457,7 +451,7 @@ async fn an_io_error_that_is_not_damage_gets_no_advice_about_damage() {
     lone.put(keys("key", 0..1), "kept").await;
     lone.server.stop().await;
     let (data, aside) =
-        (lone.server.layout.member_dir(0).join("data"), lone.server.layout.dir.join("data"));
+        (lone.server.layout.member_dir(0).join("snap"), lone.server.layout.dir.join("snap"));
     rename_file(&data, &aside).expect("is moved");
     fs::write(&data, "").expect("is written");
 

@@ -167,11 +167,11 @@ async fn a_replaced_member_shortens_its_former_log_and_a_salvage_still_gets_ever
     cluster.says(2, "saved snapshot").await;
     catches_up(&cluster, 2, &mut kv).await;
     cluster.kill(2);
-    for name in ["data/superblock", "wal/end"] {
+    for name in ["snap/db/superblock", "wal/end"] {
         fs::remove_file(member.join(name)).expect("is removed");
     }
     // The volume is one MiB too small for a second copy of the files.
-    let mebibytes = (2 * (bytes_in(&member.join("data")) + bytes_in(&member.join("wal")))) >> 20;
+    let mebibytes = (2 * (bytes_in(&member.join("snap/db")) + bytes_in(&member.join("wal")))) >> 20;
     let size = format!("remount,size={}m", mebibytes - 1);
     assert!(
         Command::new("mount").args(["-o", &size]).arg(&volume).status().expect("runs").success()
@@ -215,6 +215,7 @@ async fn a_restore_fits_its_volume_and_a_tiny_one_is_refused() {
     let Some(tiny) = Small::mount(&data, 6) else { return skipped(MAY_NOT_MOUNT) };
     let advice = ["is too small", "at least 64 MiB"];
     has_all(&run("util", &restore).1, &advice);
+    std::fs::remove_dir_all(data.join("member")).expect("it has the mark of the restore");
     has_all(&server.refuses(), &advice);
     drop(tiny);
     let _small = Small::mount(&data, 64).expect("it has worked before");

@@ -13,7 +13,8 @@ const VALUE_BYTES: u64 = 1 << 19;
 
 /// The bytes of the files of a member's state.
 fn stored(cluster: &Cluster, at: usize) -> u64 {
-    let files = std::fs::read_dir(cluster.layout.member_dir(at).join("data")).expect("it exists");
+    let files =
+        std::fs::read_dir(cluster.layout.member_dir(at).join("snap/db")).expect("it exists");
     files.filter_map(|file| file.ok()?.metadata().ok()).map(|file| file.len()).sum()
 }
 

@@ -215,7 +215,7 @@ impl SimDisk {
     #[doc(hidden)]
     pub fn note_repair(&self, place: &str) {
         let mut state = self.lock();
-        let file = state.damaged.iter().find(|file| place.starts_with(&*file.0)).cloned();
+        let file = state.damaged.iter().find(|file| place.starts_with(&file.to_string())).cloned();
         state.replaced.extend(file);
     }
 

@@ -66,8 +66,8 @@ impl Trial<'_> {
             2 => vec!["wal/0".into()],
             3 => vec!["data/superblock".into()],
             4 => vec![witness().to_string()],
-            5 => vec![witness().to_string(), written.to_string()],
-            _ => vec![any.to_string()],
+            5 => vec![witness().to_string(), written.0.to_string()],
+            _ => vec![any.0.to_string()],
         }
     }
 }

@@ -45,6 +45,6 @@ mod tests {
         };
         waits(Moment::NEVER, &files[1..]).expect("the member uses that file, too");
         waits(Moment(1_000), &files[..]).expect("it was woken");
-        assert!(waits(Moment::NEVER, &files[..]).is_err_and(|what| what.contains("data/old")));
+        assert!(waits(Moment::NEVER, &files[..]).is_err_and(|what| what.contains("snap/db/old")));
     }
 }

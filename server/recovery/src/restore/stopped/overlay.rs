@@ -14,13 +14,12 @@ use std::sync::{Mutex, MutexGuard};
 
 use holdfast_storage::disk::{BLOCK, Buffer, Disk, DiskOp, DiskSpace, Done, FileId, FileName};
 
+use crate::datadir::layout::{SUPERBLOCK, state_in};
 use crate::datadir::link;
 
 /// A copy-on-write [`Disk`] over a folder that must not change.
 pub(in crate::restore) struct Overlay {
     root: PathBuf,
-    /// The real directory of the log, which serves as the folder `wal`.
-    log: PathBuf,
     known: Mutex<Known>,
 }
 
@@ -41,7 +40,17 @@ struct Content {
 
 impl Overlay {
     pub fn new(root: &Path) -> Overlay {
-        Overlay { root: root.to_path_buf(), log: link::place(root), known: Mutex::default() }
+        Overlay { root: root.to_path_buf(), known: Mutex::default() }
+    }
+
+    /// The real directory that serves as `folder` of the member in `root`.
+    pub fn path(root: &Path, folder: &str) -> PathBuf {
+        match folder {
+            "wal" => link::place(root),
+            "data" if root.join(SUPERBLOCK).exists() => root.to_path_buf(),
+            "data" => state_in(root),
+            _ => root.join(folder),
+        }
     }
 
     /// Returns the table of known files, after adding all files of `folder` to it.
@@ -50,8 +59,7 @@ impl Overlay {
         if known.folders.contains(folder) {
             return Ok(known);
         }
-        let path = if folder == "wal" { self.log.clone() } else { self.root.join(folder) };
-        let entries = match fs::read_dir(path) {
+        let entries = match fs::read_dir(Overlay::path(&self.root, folder)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             entries => Some(entries?),
         };

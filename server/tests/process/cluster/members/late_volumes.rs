@@ -127,7 +127,7 @@ async fn a_member_whose_files_arrive_one_by_one_keeps_its_id() {
             rename_file(&file.path(), &to.join(folder).join(file.file_name())).expect("is moved");
         }
     };
-    bring("data");
+    bring("snap/db");
     cluster.says(2, "the data directory has changed").await;
     for step in 0..5 {
         fs::write(to.join("progress"), "x".repeat(step)).expect("is written");

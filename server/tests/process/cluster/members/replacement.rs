@@ -88,7 +88,7 @@ async fn a_member_without_its_superblock_or_its_log_returns_and_keeps_its_files(
     let mut cluster = Cluster::quick("auto-identity", &[AUTO]);
     cluster.fill().await;
     let member = cluster.layout.member_dir(2);
-    for (lost, kept) in [("data", "lost/wal"), ("wal", "lost/data")] {
+    for (lost, kept) in [("snap/db", "lost/wal"), ("wal", "lost/data")] {
         let old = cluster.id(2).await;
         cluster.kill(2);
         fs::remove_dir_all(member.join(lost)).expect("it can be removed");
@@ -139,7 +139,7 @@ async fn two_wiped_members_of_three_create_no_cluster() {
     cluster.start(0);
     for at in [1, 2] {
         cluster.says(at, "asks to be replaced").await;
-        assert!(!cluster.layout.member_dir(at).join("data/superblock").exists());
+        assert!(!cluster.layout.member_dir(at).join("snap/db/superblock").exists());
     }
 }
 

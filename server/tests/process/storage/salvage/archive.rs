@@ -68,8 +68,8 @@ async fn an_archive_of_another_history_repairs_nothing() {
 
     // The copy has the same birth (random id of the data directory), and writes the same keys with
     // the same indexes and terms.
-    fs::remove_dir_all(dir.join("data"))
-        .and_then(|()| fs::create_dir(dir.join("data")))
+    fs::remove_dir_all(dir.join("snap/db"))
+        .and_then(|()| fs::create_dir(dir.join("snap/db")))
         .expect("is emptied");
     copy.iter().for_each(|(file, bytes)| fs::write(file, bytes).expect("is put back"));
     lone.server.layout.flags.retain(|flag| flag != FLAG && *flag != url);
