@@ -7,7 +7,8 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::Path;
-use std::time::UNIX_EPOCH;
+
+use rustix::fs::{AtFlags, StatxFlags, statx};
 
 use super::free_space::FUSE;
 use super::{FileName, make_folder, path_of, rename_file, sync_name};
@@ -24,8 +25,7 @@ impl FileId {
     /// `None` if the file system has neither birth times nor stable inode numbers.
     pub fn of(file: &File) -> Option<FileId> {
         let meta = file.metadata().ok()?;
-        let born = meta.created().ok().and_then(|born| born.duration_since(UNIX_EPOCH).ok());
-        let born_ns = born.map_or(0, |born| born.as_nanos() as u64);
+        let born_ns = birth_ns(file).unwrap_or(0);
         // A FUSE file system may assign new inode numbers at each mount.
         let has_fixed_inodes =
             || rustix::fs::fstatfs(file).is_ok_and(|it| it.f_type as u32 != FUSE);
@@ -40,6 +40,14 @@ impl FileId {
             _ => self.born_ns != other.born_ns,
         }
     }
+}
+
+/// Calls statx directly, because `Metadata::created` always fails with musl, which the packages use.
+fn birth_ns(file: &File) -> Option<u64> {
+    let found = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::BTIME).ok()?;
+    let born = (found.stx_mask & StatxFlags::BTIME.bits() != 0).then_some(found.stx_btime)?;
+    let seconds = u64::try_from(born.tv_sec).ok()?;
+    seconds.checked_mul(1_000_000_000)?.checked_add(born.tv_nsec.into())
 }
 
 /// Hard-links each file into `root/aside`. If a file's folder is on another file system, `aside` is

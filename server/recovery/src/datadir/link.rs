@@ -12,12 +12,11 @@
 //! Worked example: `cp -a /d /b` copies the link to `/d/wal`. The mark in `/b/wal` names `/d`, so the
 //! log of `/b` is `/b/wal`. With a link to `/fast/wal`, the copy has no log of its own.
 
-use std::os::unix::fs::MetadataExt;
 use std::path::{self, Path, PathBuf};
-use std::time::UNIX_EPOCH;
 use std::{fs, io};
 
 use holdfast_core::store::Cause;
+use holdfast_storage::disk::FileId;
 
 use super::cause::failed;
 use super::layout::Layout;
@@ -94,10 +93,10 @@ pub(crate) fn original(folder: &Path) -> Option<PathBuf> {
     let is_copy = match Owner::of(&log) {
         _ if !is_named && user_of(&log).is_some() => true,
         Some(owner) => {
-            let is_owner = |folder: &Path| inode(folder) == owner.folder;
+            let is_owner = |folder: &Path| is_noted(folder, &owner.folder);
             // A migration moves the data from the side folder to `member`.
             let is_migrated = is_named && is_owner(&side);
-            inode(&log.join(MARK)) == owner.mark && !is_owner(folder) && !is_migrated
+            is_noted(&log.join(MARK), &owner.mark) && !is_owner(folder) && !is_migrated
         }
         // There is no owner file, so an earlier release marked the log. Its links are absolute.
         None => {
@@ -210,9 +209,16 @@ fn is_in_data_dir(folder: &Path) -> bool {
 /// The inode's number, and its creation time in nanoseconds or 0. The number alone is not enough,
 /// because numbers are reused.
 fn inode(path: &Path) -> String {
-    let Ok(meta) = fs::metadata(path) else { return String::new() };
-    let birth = meta.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-    format!("{} {}", meta.ino(), birth.unwrap_or_default().as_nanos())
+    let id = fs::File::open(path).ok().and_then(|file| FileId::of(&file));
+    id.map_or_else(String::new, |id| format!("{} {}", id.inode, id.born_ns))
+}
+
+/// Whether `noted` is the [`inode`] of `path`. Packages of earlier releases noted no creation time.
+fn is_noted(path: &Path, noted: &str) -> bool {
+    let found = inode(path);
+    found
+        .split_once(' ')
+        .is_some_and(|(number, _)| noted == found || noted == format!("{number} 0"))
 }
 
 #[cfg(test)]

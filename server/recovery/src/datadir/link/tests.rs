@@ -22,7 +22,7 @@ impl Site {
 
     fn add_member(&self, data_dir: &str, wal_dir: Option<&str>) {
         self.start(data_dir, wal_dir).expect("a new member starts");
-        self.0.write(&format!("{data_dir}/member/data/superblock"), "a state");
+        self.0.write(&format!("{data_dir}/member/snap/db/superblock"), "a state");
         self.0.write(&format!("{data_dir}/member/wal/1.seg"), "saved");
     }
 
@@ -212,4 +212,12 @@ fn two_members_do_not_share_a_log() {
     site.refuses("inside", None, "belongs to the data that last ran in");
     site.refuses("inside", Some("fast"), "has the log of the data directory");
     site.serves("d", Some("fast"), "saved");
+}
+
+#[test]
+fn an_owner_that_was_noted_without_a_birth_time_is_recognised() {
+    let site = Site::with_member("a", Some("fast"));
+    site.sh(&format!("sed -i '1,2s/ .*/ 0/' fast/{OWNER}; cp -a a b; mv a moved"));
+    assert_eq!(site.read("b/member"), None, "a copy has no log");
+    assert_eq!(site.read("moved/member").as_deref(), Some("saved"));
 }
