@@ -55,15 +55,13 @@ pub(super) async fn play(
     };
     let mut rig = Rig::new(plan, options, folder, members)?;
     let (snapshot, etcd) = (folder.join("snapshot.db"), folder.join("etcd"));
+    if matches!(plan.phase, Phase::Restore | Phase::Import) && rig.dice.below(2) == 0 {
+        let flag = format!("--wal-dir={}", rig.wal_dir(0).display());
+        rig.cluster.layout.flags.push(flag);
+    }
     match plan.phase {
         Phase::FirstStart => {}
-        Phase::Restore => {
-            if rig.dice.below(2) == 0 {
-                let flag = format!("--wal-dir={}", rig.wal_dir(0).display());
-                rig.cluster.layout.flags.push(flag);
-            }
-            rig.save_snapshot(&snapshot).await?;
-        }
+        Phase::Restore => rig.save_snapshot(&snapshot).await?,
         Phase::Import => rig.save_data_of_etcd(&etcd).await?,
         Phase::Archive => rig.begin_archive(plan, &folder.join("archive")).await?,
         _ => rig.check().await?,
@@ -117,7 +115,7 @@ impl Rig<'_> {
 
     /// Cuts the power in a checkpoint that has begun so many value files.
     async fn cut_checkpoint(&mut self, files: usize) -> Result<(), String> {
-        let (_load, data) = (self.load(), self.data_dir(0).join("member/data"));
+        let (_load, data) = (self.load(), self.data_dir(0).join("member/snap/db"));
         let unlisted = || {
             let manifest = names(&data, ".manifest").into_iter().max().unwrap_or_default();
             names(&data, ".values").into_iter().filter(|name| *name > manifest).count()
@@ -129,7 +127,7 @@ impl Rig<'_> {
     async fn cut_snapshot(&mut self) -> Result<(), String> {
         self.cluster.kill(VICTIM)?;
         self.write(200).await?;
-        let data = self.data_dir(VICTIM).join("member/data");
+        let data = self.data_dir(VICTIM).join("member/snap/db");
         let before = names(&data, "");
         let has_new_file = || names(&data, "").iter().any(|name| !before.contains(name));
         self.start_missing()?;
@@ -142,7 +140,7 @@ impl Rig<'_> {
         self.stop(VICTIM).await?;
         // The others get a leader, which then reaches the victim before the victim votes.
         self.write(1).await?;
-        let kinds = [("data", ".values"), ("data", ".pages"), ("wal", ".seg")];
+        let kinds = [("snap/db", ".values"), ("snap/db", ".pages"), ("wal", ".seg")];
         let (folder, ending) = kinds[self.dice.below(kinds.len() as u64) as usize];
         let folder = self.data_dir(VICTIM).join("member").join(folder);
         if let Some(file) = names(&folder, ending).into_iter().min().map(|name| folder.join(name)) {
@@ -176,9 +174,7 @@ impl Rig<'_> {
             return Ok(());
         }
         // Before the restore has named a file, its directory is as good as a missing one.
-        let files = fs::read_dir(self.data_dir(0).join("member")).into_iter().flatten().flatten();
-        let mut names = files.map(|file| file.file_name());
-        if names.any(|name| name != "lock" && name != "restored.new") {
+        if !names(&self.data_dir(0).join("member"), "").is_empty() {
             self.start_missing()?;
             match self.cluster.wait_until_ready().await {
                 Ok(_) => return Ok(()),
@@ -194,17 +190,19 @@ impl Rig<'_> {
         let etcd = self.options.etcd.as_ref().expect("the phase is skipped otherwise");
         let etcd = fs::canonicalize(etcd).map_err(at(etcd))?;
         let mut layout = self.cluster.layout.clone();
-        layout.flags.clear();
+        layout.flags.retain(|flag| flag.starts_with("--wal-dir"));
         self.start_as(0, Command::new(etcd).args(layout.arguments(0)))?;
         self.write(300).await?;
         self.stop(0).await?;
-        copy_folder(&self.data_dir(0), copy)
+        copy_folder(&self.volumes[0].folder, copy)
     }
 
     async fn cut_import(&mut self, data_of_etcd: &Path) -> Result<(), String> {
-        copy_folder(data_of_etcd, &self.data_dir(0))?;
+        copy_folder(data_of_etcd, &self.volumes[0].folder)?;
         self.volumes[0].sync()?;
-        self.cut_start().await
+        self.cut_start().await?;
+        // The second cut hits the start that finishes the first one's work.
+        if self.dice.once_in(2) { self.cut_start().await } else { Ok(()) }
     }
 
     async fn begin_archive(&mut self, plan: Plan<'_>, folder: &Path) -> Result<(), String> {
@@ -263,6 +261,8 @@ fn names(folder: &Path, ending: &str) -> Vec<String> {
     names.filter(|name| name.ends_with(ending)).collect()
 }
 
+/// Copies the content of a folder into another one.
 fn copy_folder(from: &Path, to: &Path) -> Result<(), String> {
-    output(Command::new("cp").args(["--archive", "--sparse=always"]).arg(from).arg(to)).map(drop)
+    let mut copy = Command::new("cp");
+    output(copy.args(["--archive", "--sparse=always", "-T"]).arg(from).arg(to)).map(drop)
 }

@@ -25,8 +25,8 @@ impl Injector<'_> {
             self.kill(&[victim])?;
         }
         let folder = self.testbed.cluster.layout.member_dir(victim);
-        // Holdfast keeps its state in `data`, and etcd in `snap`.
-        let parts = ["data", "snap"].map(|part| folder.join(part)).into_iter();
+        // Holdfast keeps its state in `snap/db`, 0.1.1 in `data`, and etcd in `snap`.
+        let parts = ["snap/db", "data", "snap"].map(|part| folder.join(part)).into_iter();
         let parts = parts.chain(may_hit_log.then(|| self.testbed.log_folder(victim)));
         let entries = parts.flat_map(fs::read_dir).flatten().flatten();
         let mut files =

@@ -16,6 +16,9 @@ use crate::faults::testbed::Stage;
 use crate::harness::{Cluster, Folder, Signal};
 use crate::proto::etcdserverpb::{self as pb, KvClient, MaintenanceClient};
 
+/// The step that CHANGELOG.md names for the way back. The `sync` is for the fault `power-cut`.
+const STEP_BACK: &str = "mv snap/db data && rm disowned && sync -f .";
+
 impl Injector<'_> {
     /// Whether a member still has to change its program.
     pub(in crate::faults) fn is_upgrading(&self) -> bool {
@@ -37,6 +40,10 @@ impl Injector<'_> {
             drop(self.testbed.cluster.wait_for_end(at).await);
         }
         self.testbed.kill(&[at]);
+        let member = self.testbed.cluster.layout.member_dir(at);
+        if self.testbed.members[at].stage == Stage::Back && member.join("snap/db").is_dir() {
+            output(Command::new("sh").args(["-c", STEP_BACK]).current_dir(member))?;
+        }
         if self.leaving != Some(at) {
             self.testbed.start(at)?;
         }
