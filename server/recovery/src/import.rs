@@ -4,6 +4,9 @@
 //! `<data-dir>/holdfast`. Then etcd's files move to `member/etcd-outdated`, and the next open moves
 //! Holdfast's files to `member` ([`crate::datadir`]). Only then does the member run.
 //!
+//! Files that etcd has restored and never served begin a new history, and so does a forced import that
+//! gives up other voters. The cluster then raises the revision ([`raise`]).
+//!
 //! Leaves out how the data is read and applied ([`crate::restore`]).
 //!
 //! Laws:
@@ -25,8 +28,8 @@ use std::time::{Duration, Instant};
 
 use holdfast_core::api::response::Member;
 use holdfast_core::entry::HardState;
-use holdfast_core::id::{ClusterId, Index, MemberId, Position, Term};
-use holdfast_core::machine;
+use holdfast_core::id::{ClusterId, Index, MemberId, Position, Revision, Term};
+use holdfast_core::machine::{self, raise};
 use holdfast_core::store::{Cause, View};
 use holdfast_etcdfile::wal::CHANGE;
 use holdfast_member::identity::Hex;
@@ -70,8 +73,7 @@ pub fn pending(config: &Config) -> Result<Option<EtcdDir>, Cause> {
     }
     let Some(etcd) = origin::open(&layout, wal_dir)? else { return Ok(None) };
     // If the log has membership changes, the members are checked only after it is applied.
-    let may_change = etcd.log.entries().flatten().any(|entry| entry.kind == CHANGE);
-    if !may_change && !config.force_new_cluster {
+    if !may_change_members(&etcd) && !config.force_new_cluster {
         refuse_others(config, &etcd, &members_of(&etcd))?;
     }
     Ok(Some(etcd))
@@ -142,9 +144,23 @@ fn make(config: &Config, disk: &Arc<FileDisk>, etcd: &EtcdDir) -> Result<Made, S
     if fate == MembersAfter::Same {
         refuse_others(config, etcd, &machine::members(&store)).map_err(|cause| cause.text)?;
     }
+    let is_restore = origin::is_unused(etcd) && !raise::is_bumped(&store);
+    if is_restore || fate == MembersAfter::Alone && may_have_other_voters(etcd) {
+        raise::owe(&mut store, Revision(0), 0);
+    }
     let revision = store.mark().revision.0;
     end(store)?;
     Ok(Made { revision, records })
+}
+
+fn may_have_other_voters(etcd: &EtcdDir) -> bool {
+    let own = etcd.log.metadata().member;
+    etcd.state.members.iter().any(|member| !member.is_learner && member.id != own)
+        || may_change_members(etcd)
+}
+
+fn may_change_members(etcd: &EtcdDir) -> bool {
+    etcd.log.entries().flatten().any(|entry| entry.kind == CHANGE)
 }
 
 fn members_of(etcd: &EtcdDir) -> Vec<Member> {

@@ -37,7 +37,7 @@ pub fn advice(data_dir: &Path, members: &[Member], last: (u64, u64)) -> String {
         let name = quoted(&name(member));
         text += &format!(
             "holdfast util snapshot restore {newest} --data-dir {new} --name {name} \
-             --initial-advertise-peer-urls {urls} --initial-cluster {cluster}\n"
+             --initial-advertise-peer-urls {urls} --initial-cluster {cluster} --bump-revision 0\n"
         );
     }
     text += &format!("4. Start all members with --data-dir {new} and their other flags as before.");
@@ -71,7 +71,7 @@ mod tests {
         let command = |name: &str, url: &str| {
             format!(
                 "holdfast util snapshot restore /var/lib/etcd.newest --data-dir /var/lib/etcd.holdfast \
-                 --name {name} --initial-advertise-peer-urls {url} --initial-cluster {cluster}"
+                 --name {name} --initial-advertise-peer-urls {url} --initial-cluster {cluster} --bump-revision 0"
             )
         };
         let wanted =
