@@ -248,6 +248,8 @@ pub struct Raise {
     pub only_at: Option<Revision>,
     /// The highest revision of the archive, or 0.
     pub archived: Revision,
+    /// This many of the newest revisions may have had another meaning in the earlier history.
+    pub doubtful: u64,
     /// The proposer's wall clock.
     pub unix_ms: u64,
 }

@@ -12,7 +12,7 @@
 //!           | 07 | 08 member:u64le name:bytes urls                   (alarm list, publish)
 //!           | 09 list(lease:i64le granted:varint left:int)           (lease checkpoint)
 //!           | 0a lease:i64le granted:varint                          (lease expiry)
-//!           | 0b only_at:int archived:int unix_ms:varint             (raise; only_at 0: always)
+//!           | 0b only_at:int archived:int doubtful:varint unix_ms:varint      (raise; only_at 0: always)
 //!           | 40 id urls learner:(00|01) max:varint | 41 id | 42 id urls | 43 id | 44 id
 //!                                       (member add, promote, update, remove, force new cluster)
 //!           | 45 id birth:u64le version | 46 version                 (started, cluster version)

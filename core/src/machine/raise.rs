@@ -5,7 +5,7 @@
 //! revisions in between ([`crate::mvcc::skipped`]).
 //!
 //! ```text
-//! Table::Meta  "raise" → the highest revision of the archive, or 0 (8 bytes, big-endian)
+//! Table::Meta  "raise" → the fields `archived` and `doubtful` of the raise (8 bytes each, big-endian)
 //! ```
 //!
 //! A restore writes this row, and the first leader proposes the raise. So members that were restored
@@ -20,8 +20,11 @@
 //!  2. A history begins exactly at that figure, if the figure is above all known revisions. Any
 //!     margin would break law 1 for the next restore.
 //!  3. Otherwise the clock proves nothing, and the history begins 10^9 above the known revisions.
+//!  4. Uncommitted entries stay, because they may be acknowledged. But another leader may have given
+//!     their revisions to other writes. These *doubtful* revisions count as skipped, too.
 //!
-//! Price: the figure needs more than 32 bits. It has at most 14 digits until the year 2057.
+//! Price: a key that a doubtful revision has written keeps that revision. The
+//! figure needs more than 32 bits. It has at most 14 digits until the year 2057.
 //!
 //! Worked example: a snapshot of r7 is restored ten seconds after 2026 has begun. The cluster goes on
 //! at r100001000000. A second restore of it, a minute later, goes on at r100007000000.
@@ -29,8 +32,11 @@
 use bytes::{Buf, Bytes};
 
 use super::draft::Draft;
-use crate::api::request::Raise;
-use crate::id::Revision;
+use crate::api::request::{Op, Raise};
+use crate::entry::command::Command;
+use crate::entry::{Entry, HardState, codec};
+use crate::id::{MemberId, Revision};
+use crate::mvcc::bump;
 use crate::mvcc::skipped::{self, Skipped};
 use crate::store::{Batch, Change, Store, Table, View};
 
@@ -47,20 +53,49 @@ const REVISIONS_PER_MS: i64 = 100;
 /// The number that etcd's documentation recommends for `--bump-revision`.
 const MARGIN: i64 = 1_000_000_000;
 
-/// Marks a restored state, so that its first leader raises the revision. `archived` is the highest
-/// revision of the archive that the state comes from, or 0.
-pub fn owe(store: &mut dyn Store, archived: Revision) {
+/// Marks a restored state, so that its first leader raises the revision. [`Raise`] explains the numbers.
+pub fn owe(store: &mut dyn Store, archived: Revision, doubtful: u64) {
     let mut batch = Batch::new(store.mark());
-    let (key, value) = (Bytes::from_static(KEY), Bytes::copy_from_slice(&archived.0.to_be_bytes()));
-    batch.push(Change::Set { table: Table::Meta, key, value });
+    let value = [archived.0.to_be_bytes(), doubtful.to_be_bytes()].concat().into();
+    batch.push(Change::Set { table: Table::Meta, key: Bytes::from_static(KEY), value });
     store.absorb(&mut batch);
 }
 
 /// The raise that a restored state still needs, without a time. `archived` may differ between
 /// members, so applying an entry never reads it.
 pub fn owed(view: &dyn View) -> Option<Raise> {
-    let archived = Revision(view.table(Table::Meta, KEY)?.try_get_i64().ok()?);
-    Some(Raise { only_at: Some(view.mark().revision), archived, unix_ms: 0 })
+    let mut row = view.table(Table::Meta, KEY)?;
+    let (archived, doubtful) = (Revision(row.try_get_i64().ok()?), row.try_get_u64().ok()?);
+    Some(Raise { only_at: Some(view.mark().revision), archived, doubtful, unix_ms: 0 })
+}
+
+/// Whether etcd's `--bump-revision` has made the newest revision of a state.
+pub fn is_bumped(view: &dyn View) -> bool {
+    bump::records(view).any(|record| record.at.main == view.mark().revision)
+}
+
+/// The most revisions that the uncommitted end of a member's log can make, if other members may have
+/// replaced that end (law 4). `voters` counts the voters of its cluster.
+pub fn doubtful(member: MemberId, voters: usize, state: HardState, log: &[Entry]) -> u64 {
+    // Up to three voters, a follower and the leader of its present term are a majority.
+    let is_follower = state.vote != Some(member);
+    let has_majority = |entry: &Entry| voters <= 3 && is_follower && entry.at.term == state.term;
+    let is_doubtful =
+        |entry: &&Entry| voters > 1 && entry.at.index > state.commit && !has_majority(entry);
+    let Some(first) = log.iter().find(is_doubtful) else { return 0 };
+    let entries = log.iter().filter(|entry| entry.at.index >= first.at.index);
+    let commands = entries.flat_map(|entry| codec::decode_entry(&entry.data).unwrap_or_default());
+    let may_write = |command: &Command| {
+        matches!(
+            command.op,
+            Op::Put(_)
+                | Op::DeleteRange(_)
+                | Op::Txn(_)
+                | Op::LeaseRevoke { .. }
+                | Op::LeaseExpire { .. }
+        )
+    };
+    commands.filter(may_write).count() as u64
 }
 
 /// The first revision of the history that follows a state at `revision`. `None` if no larger
@@ -84,7 +119,8 @@ pub(super) fn perform(draft: &mut Draft<'_>, raise: &Raise) {
     draft.clear(Table::Meta, Bytes::from_static(KEY));
     let Some(first) = first_revision(raise, mark.revision) else { return };
     let mut skipped = Skipped::load(draft.view());
-    skipped.0.push(mark.revision.next()..first);
+    let certain = Revision(mark.revision.0.saturating_sub_unsigned(raise.doubtful));
+    skipped.0.push(certain.max(Revision::EMPTY).next()..first);
     draft.set(Table::Meta, Bytes::from_static(skipped::KEY), skipped.row(mark.compacted));
     draft.set_revision(first);
 }
@@ -92,15 +128,14 @@ pub(super) fn perform(draft: &mut Draft<'_>, raise: &Raise) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::request::Op;
-    use crate::entry::command::Command;
-    use crate::id::{Incarnation, MemberId, Position};
+    use crate::entry::EntryKind;
+    use crate::id::{Incarnation, Index, LeaseId, Position, Term};
     use crate::limits::Limits;
     use crate::machine::{Applied, Machine};
     use crate::mvcc::memory_store::MemoryStore;
 
     fn first(revision: i64, archived: i64, unix_ms: u64) -> Option<i64> {
-        let raise = Raise { only_at: None, archived: Revision(archived), unix_ms };
+        let raise = Raise { archived: Revision(archived), unix_ms, ..Raise::default() };
         first_revision(&raise, Revision(revision)).map(|first| first.0)
     }
 
@@ -117,6 +152,26 @@ mod tests {
     }
 
     #[test]
+    fn uncommitted_writes_are_doubtful_unless_a_majority_has_them() {
+        let own = MemberId(1);
+        let write = Command::own(own, Incarnation(1), Op::LeaseRevoke { id: LeaseId(1) });
+        let data = codec::encode_entry(&[write]);
+        let entry = |index| Entry {
+            at: Position::new(index, 2),
+            kind: EntryKind::Normal,
+            data: data.clone(),
+        };
+        let log = [5, 6, 7].map(entry);
+        let count = |voters, term, vote| {
+            let state =
+                HardState { term: Term(term), vote: Some(MemberId(vote)), commit: Index(5) };
+            doubtful(own, voters, state, &log)
+        };
+        assert_eq!([count(1, 2, 1), count(3, 2, 9)], [0, 0], "the only voter; a follower");
+        assert_eq!([count(3, 2, 1), count(3, 3, 9), count(5, 2, 9)], [2; 3]);
+    }
+
+    #[test]
     fn the_figure_has_14_digits_until_2057() {
         let first_of_2057 = 2_745_532_800_000;
         assert_eq!(figure_of(first_of_2057).map(i64::ilog10), Some(13));
@@ -125,7 +180,7 @@ mod tests {
     #[test]
     fn a_restored_state_is_raised_once_although_two_leaders_propose_it() {
         let mut store = MemoryStore::default();
-        owe(&mut store, Revision(60));
+        owe(&mut store, Revision(60), 0);
         let raise = owed(&store).expect("it was just written");
         let mut machine = Machine::load(&Limits::default(), &store);
         for (index, unix_ms) in [(1, 0), (2, CLOCK_BEGINS_MS)] {

@@ -23,7 +23,7 @@ pub(crate) fn row(at: RevSub) -> Bytes {
 }
 
 /// The bump records of a state, in order.
-pub(super) fn records(view: &dyn View) -> impl Iterator<Item = Record> + use<> {
+pub(crate) fn records(view: &dyn View) -> impl Iterator<Item = Record> + use<> {
     let stored = view
         .table(Table::Meta, KEY)
         .and_then(|mut row| Some(RevSub::new(row.try_get_i64().ok()?, row.try_get_u32().ok()?)));

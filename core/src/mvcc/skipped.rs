@@ -27,7 +27,7 @@ use crate::store::{Table, View};
 
 pub(crate) const KEY: &[u8] = b"skipped";
 
-/// The skipped ranges, in ascending order.
+/// The skipped ranges, the oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Skipped(pub Vec<Range<Revision>>);
 

@@ -174,7 +174,7 @@ fn make(
     let bump = order.bump_revision.filter(|bump| *bump > 0);
     let new_state = NewState { at, members: &members, removed: &[], bump };
     let importer = Importer { config, new_state, store: &mut store, progress };
-    let Imported { records, timeline, archived, time, is_next_undated } = match source {
+    let Imported { records, timeline, archived, doubtful, time, is_next_undated } = match source {
         OpenSource::Snapshot(file, None) => importer.snapshot(file)?,
         OpenSource::Snapshot(file, Some(path)) => importer.unchecked_snapshot(file, path)?,
         OpenSource::Etcd(etcd) => importer.etcd(etcd)?,
@@ -185,8 +185,8 @@ fn make(
     let revision = store.mark().revision;
     let mut raised_to = None;
     if order.bump_revision.is_none() {
-        raise::owe(&mut store, archived);
-        let now = Raise { only_at: None, archived, unix_ms: wall_clock().0 };
+        raise::owe(&mut store, archived, doubtful);
+        let now = Raise { archived, unix_ms: wall_clock().0, ..Raise::default() };
         raised_to = raise::first_revision(&now, revision);
     }
     end(store)?;

@@ -85,7 +85,7 @@ pub struct Model {
     keys: BTreeMap<Bytes, Vec<Version>>,
     revision: Revision,
     compacted: Revision,
-    /// The revision before each raise, and the one after it.
+    /// For each raise: the last revision that stays readable, and the one after the raise.
     raises: Vec<(Revision, Revision)>,
     alarms: BTreeSet<Alarm>,
     /// All states of the alarms, each with the number of commands that led to it.

@@ -31,7 +31,8 @@ impl Model {
             ms_since_2026 >= 0 && (known + 1..=i64::MAX.into()).contains(&by_clock);
         let first = if is_clock_usable { by_clock } else { known + 10_i128.pow(9) };
         if first + 10_i128.pow(9) < i64::MAX.into() {
-            self.raises.push((self.revision, Revision(first as i64)));
+            let certain = (i128::from(self.revision.0) - i128::from(raise.doubtful)).max(1);
+            self.raises.push((Revision(certain as i64), Revision(first as i64)));
             self.revision = Revision(first as i64);
         }
     }

@@ -94,6 +94,7 @@ impl<'a> Reader<'a> {
             11 => Op::Raise(Raise {
                 only_at: Some(Revision(self.int()?)).filter(|revision| revision.0 != 0),
                 archived: Revision(self.int()?),
+                doubtful: self.varint()?,
                 unix_ms: self.varint()?,
             }),
             0x50 => Op::Auth(self.auth()?),

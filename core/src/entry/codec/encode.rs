@@ -77,6 +77,7 @@ impl Writer {
             Op::Raise(raise) => self.tagged(11, |w| {
                 w.int(raise.only_at.unwrap_or_default().0);
                 w.int(raise.archived.0);
+                w.varint(raise.doubtful);
                 w.varint(raise.unix_ms);
             }),
             Op::AlarmList => self.byte(7),

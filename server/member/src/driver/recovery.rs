@@ -9,7 +9,7 @@ use holdfast_core::api::request::Raise;
 use holdfast_core::api::response::Member;
 use holdfast_core::id::{ClusterId, Incarnation, MemberId, Position};
 use holdfast_core::limits::Limits;
-use holdfast_core::machine;
+use holdfast_core::machine::{self, raise};
 use holdfast_core::message::SnapshotMeta;
 use holdfast_core::node::repair::Losses;
 use holdfast_core::node::{self, Node, NodeConfig, Recovered};
@@ -98,16 +98,19 @@ pub fn boot(disk: Arc<dyn Disk>, config: &BootConfig, now: Instant) -> Result<Bo
     let (checkpoint, _) = engine.checkpoint();
     let kept = wal.kept(checkpoint.at.index);
     // Only the sole voter with its whole log knows every revision that clients can have seen.
-    let may_lack_writes = || {
+    let raise_if_needed = || {
         let is_loss = |note: &RecoveryNote| matches!(note, RecoveryNote::GivenUp { .. });
         let stored = machine::membership(&engine.snapshot());
         let known = known_members::with_log(stored, &*disk, engine.birth(), &recovered.entries);
-        !known.voters().map(|voter| voter.id).eq([config.member])
+        let may_lack_writes = !known.voters().map(|voter| voter.id).eq([config.member])
             || recovered.notes.iter().any(is_loss)
             || copy.is_some()
-            || old_copy::is_marked(&*disk).unwrap_or(true)
+            || old_copy::is_marked(&*disk).unwrap_or(true);
+        let (voters, state) = (known.voters().count(), recovered.hard_state);
+        let doubtful = raise::doubtful(config.member, voters, state, &recovered.entries);
+        may_lack_writes.then_some(Raise { doubtful, ..config.raise })
     };
-    let raise = (config.force_new && may_lack_writes()).then_some(config.raise);
+    let raise = config.force_new.then(raise_if_needed).flatten();
     let boot = Boot {
         checkpoint,
         hard_state: recovered.hard_state,

@@ -32,6 +32,8 @@ pub(super) struct Imported {
     pub timeline: Option<Timeline>,
     /// The highest revision of the archive, or 0.
     pub archived: Revision,
+    /// See [`Stopped::doubtful`].
+    pub doubtful: u64,
     pub time: Option<Time>,
     pub is_next_undated: bool,
 }
@@ -76,6 +78,6 @@ impl Importer<'_> {
 
     pub(super) fn holdfast(self, stopped: &Stopped) -> Result<Imported, String> {
         let records = copy::import(&stopped.state, &self.new_state, self.store, self.progress)?;
-        Ok(Imported { time: stopped.time, ..Imported::new(records) })
+        Ok(Imported { time: stopped.time, doubtful: stopped.doubtful, ..Imported::new(records) })
     }
 }

@@ -101,6 +101,6 @@ impl Importer<'_> {
             .map_err(|error| format!("cannot remove {}: {error}", folder.display()))?;
         let (timeline, time) = (Some(plan.base.name.timeline), Some(time));
         let archived = archived.catalog.newest_revision();
-        Ok(Imported { records, timeline, archived, time, is_next_undated })
+        Ok(Imported { records, timeline, archived, doubtful: 0, time, is_next_undated })
     }
 }

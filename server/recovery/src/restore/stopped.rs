@@ -25,7 +25,7 @@ use holdfast_core::entry::command::Command;
 use holdfast_core::entry::{Entry, EntryKind, codec};
 use holdfast_core::id::{Incarnation, Index};
 use holdfast_core::limits::Limits;
-use holdfast_core::machine::{Applied, Machine};
+use holdfast_core::machine::{self, Applied, Machine, raise};
 use holdfast_core::mvcc::Budget;
 use holdfast_core::store::{Fault, Store, View};
 use holdfast_member::backup::making::Making;
@@ -56,6 +56,8 @@ pub(super) struct Stopped {
     pub state: Snapshot,
     /// The time of the last entry with commands, if it has one and is still in the log.
     pub time: Option<Time>,
+    /// The number of newest revisions that other members may have given to other writes.
+    pub doubtful: u64,
     _locks: Vec<File>,
 }
 
@@ -78,9 +80,9 @@ impl Stopped {
         let state = read(&folder, may_skip_log);
         let advice = "`holdfast util salvage` saves all that can be read";
         let damaged = |why| format!("{}: {why}. {advice}", folder.display());
-        let (state, time) =
+        let stopped =
             state.map_err(|why| check_access(&folder).err().unwrap_or_else(|| damaged(why)))?;
-        Ok(Some(Stopped { state, time, _locks }))
+        Ok(Some(Stopped { _locks, ..stopped }))
     }
 
     /// Writes the file that `ctl snapshot save` would get from the member. The file has no name, and
@@ -287,7 +289,7 @@ fn lock(path: &Path, folder: &Path) -> Result<Option<File>, String> {
     }
 }
 
-fn read(folder: &Path, may_skip_log: bool) -> Result<(Snapshot, Option<Time>), String> {
+fn read(folder: &Path, may_skip_log: bool) -> Result<Stopped, String> {
     let text = |fault: Fault| fault.to_string();
     let disk: Arc<dyn Disk> = Arc::new(Overlay::new(folder));
     let identity = Engine::identity(&*disk).map_err(text)?;
@@ -327,12 +329,14 @@ fn read(folder: &Path, may_skip_log: bool) -> Result<(Snapshot, Option<Time>), S
         eprintln!("Note: in the result, {cut}");
     }
     let mut machine = Machine::load(&Limits::default(), &engine);
-    for entry in log.entries {
-        apply(&entry, &mut machine, &mut engine).map_err(text)?;
+    for entry in &log.entries {
+        apply(entry, &mut machine, &mut engine).map_err(text)?;
     }
+    let voters = machine::membership(&engine).voters().count();
+    let doubtful = raise::doubtful(identity.member, voters, log.hard_state, &log.entries);
     let last = engine.mark().applied;
     eprintln!("The member's log ends in term {} with entry {}.", last.term.0, last.index.0);
-    Ok((engine.publish(), time))
+    Ok(Stopped { state: engine.publish(), time, doubtful, _locks: Vec::new() })
 }
 
 /// A checkpoint may have ended during a copy. The superblock then names files that the copy lacks.

@@ -75,7 +75,7 @@ impl World {
                 granted.insert(row.id.0, row.granted);
             });
             if raises {
-                machine::raise::owe(&mut store, self.cx.model().revision());
+                machine::raise::owe(&mut store, self.cx.model().revision(), 0);
             }
             let voters = members.iter().map(|member| member.id).collect();
             let meta = SnapshotMeta { at, voters, learners: Vec::new() };
