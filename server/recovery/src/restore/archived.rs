@@ -15,7 +15,7 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use holdfast_archive::catalog::Catalog;
 use holdfast_archive::inventory::dates::Located;
-use holdfast_archive::inventory::{Object, Plan, Stretch, Target};
+use holdfast_archive::inventory::{Inventory, Object, Plan, Stretch, Target};
 use holdfast_archive::log_object::LogObject;
 use holdfast_archive::name::{Content, Timeline};
 use holdfast_archive::time::Time;
