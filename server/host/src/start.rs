@@ -281,6 +281,10 @@ impl<M: Machine> Opened<M> {
             let network = PeerNetwork { runtime, tls: &tls };
             let asking = forced::is_forced(config, directory.disk(), &network);
             let is_forced = while_unchanged(config, &directory, runtime, asking).await?;
+            if is_forced {
+                let check = forced::refuse_loss(machine, config, directory.disk());
+                while_unchanged(config, &directory, runtime, check).await?;
+            }
             return Ok(Opened { directory, is_new, is_forced, tls, identity });
         }
         directory.give_up_files()?;

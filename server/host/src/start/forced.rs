@@ -30,6 +30,9 @@ use tracing::{info, warn};
 
 use super::connection::{PeerNetwork, receive};
 use super::join::takeover::listed;
+pub(super) use archived_writes::refuse_loss;
+
+mod archived_writes;
 
 /// How long the peers have to answer.
 const PATIENCE: Duration = Duration::from_secs(5);

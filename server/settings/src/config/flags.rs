@@ -366,6 +366,13 @@ pub const FLAGS: &[Flag] = &[
         "Founds an empty cluster although the archive has data. The refusal of the start names the value, which holds only once. Holdfast's own.",
     ),
     flag(
+        "archive-accept-loss",
+        Count,
+        Served,
+        "0",
+        "Lets --force-new-cluster give up archived writes, or go on without reading the archive. The refusal of the start names the value, which holds only once. Holdfast's own.",
+    ),
+    flag(
         "cert-file",
         Text,
         Served,

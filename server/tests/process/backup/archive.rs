@@ -13,6 +13,7 @@ use serde_json::Value;
 use super::revisions::revision;
 use crate::rig::{Server, ctl, has_all, http_get, run, scratch, util};
 
+mod forced;
 mod founding;
 mod keys;
 mod mistakes;

@@ -22,6 +22,8 @@ pub struct ArchiveFlags {
     pub retention: Retention,
     /// `--archive-accept-empty`, or 0
     pub accepted_empty: u64,
+    /// `--archive-accept-loss`, or 0
+    pub accepted_loss: u64,
 }
 
 /// `None` without `--archive-url`.
@@ -29,10 +31,11 @@ pub(in crate::config) fn read(
     values: &Values,
     warnings: &mut Vec<String>,
 ) -> Result<Option<ArchiveFlags>, ConfigError> {
-    let [url, keys, retention, bytes, accept] =
-        ["url", "keys", "retention", "bytes", "accept-empty"].map(|name| format!("archive-{name}"));
+    let [url, keys, retention, bytes, accept, loss] =
+        ["url", "keys", "retention", "bytes", "accept-empty", "accept-loss"]
+            .map(|name| format!("archive-{name}"));
     if values.text(&url).is_empty() {
-        let given = [&keys, &retention, &bytes, &accept];
+        let given = [&keys, &retention, &bytes, &accept, &loss];
         let given = given.into_iter().filter(|name| !values.is_default(name));
         warnings.extend(given.map(|name| format!("--{name} has no effect without --{url}")));
         return Ok(None);
@@ -48,6 +51,7 @@ pub(in crate::config) fn read(
         keys: Some(values.text(&keys)).filter(|path| !path.is_empty()).map(PathBuf::from),
         retention: Retention { age: above_zero(age), bytes: above_zero(values.count(&bytes)) },
         accepted_empty: values.count(&accept),
+        accepted_loss: values.count(&loss),
     }))
 }
 
@@ -66,7 +70,10 @@ mod tests {
         let (flags, _) = parse(&["--archive-url=/var/archive"]).expect("is valid");
         let age = Some(30 * 24 * 60 * 60 * 1000);
         let (url, retention) = ("/var/archive".to_owned(), Retention { age, bytes: None });
-        assert_eq!(flags, Some(ArchiveFlags { url, keys: None, retention, accepted_empty: 0 }));
+        assert_eq!(
+            flags,
+            Some(ArchiveFlags { url, keys: None, retention, accepted_empty: 0, accepted_loss: 0 })
+        );
         let (none, warnings) = parse(&["--archive-bytes=1"]).expect("is valid");
         assert!(none.is_none() && warnings[0].contains("has no effect without"), "{warnings:?}");
         for (args, why) in [

@@ -159,6 +159,7 @@ fn every_flag_of_etcd_is_recorded() {
             "await-takeover",
             "accept-copy",
             "archive-accept-empty",
+            "archive-accept-loss",
             "metrics-key-names",
             "enable-console",
             "version",

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use holdfast_jepsen::harness::{Folder, Signal};
 use holdfast_storage::disk::rename_file;
 
+use super::forced::accepting_flag;
 use super::{await_revision, restored};
 use crate::proto::etcdserverpb::KvClient;
 use crate::rig::{Cluster, Server, ctl, has_all, http_get, put, run, scratch, util};
@@ -158,6 +159,8 @@ async fn a_forced_cluster_begins_a_timeline_however_late_it_reaches_the_archive(
     rename_file(&copy, &data).expect("it is ours");
     place.leave();
     server.layout.flags.push("--force-new-cluster".to_owned());
+    let accept = accepting_flag(&server.refuses());
+    server.layout.flags.insert(0, accept);
     server.restart().await;
     put_all(&server, (0..40).map(|_| "new".to_owned())).await;
     server.stop().await;
