@@ -66,6 +66,9 @@ enum Action {
         /// The number of seeds that run at the same time.
         #[arg(long, value_name = "N", default_value_t = 2, value_parser = value_parser!(u64).range(1..=1024))]
         threads: u64,
+        /// Checks only this law, such as R3 (sim/src/laws.rs).
+        #[arg(long, value_name = "LAW", value_parser = law_id)]
+        only: Option<&'static str>,
         /// Writes the totals to this file as a table row. In sim/LEDGER.md the row replaces the
         /// total. In other files it is appended.
         #[arg(long, value_name = "FILE")]
@@ -192,20 +195,21 @@ fn run_program(package: &str) -> Result<ExitCode, String> {
 
 fn perform(world: &Simulator, action: Action, out: &Path) -> Result<ExitCode, String> {
     match action {
-        Action::Run { seeds, threads, ledger, commit } => {
+        Action::Run { seeds, threads, only, ledger, commit } => {
             let of_ledger = |path: &Path, error| format!("--ledger {}: {error}", path.display());
             if let Some(path) = &ledger {
                 open_ledger(path).map_err(|error| of_ledger(path, error))?;
             }
-            let totals = run_all(world, seeds.clone(), threads, out);
+            let totals = run_all(world, seeds.clone(), only, threads, out);
             if let Some(path) = &ledger {
                 let row = totals.ledger_row(&commit, &format!("{seeds:?}"));
                 write_ledger(path, &row).map_err(|error| of_ledger(path, error))?;
             }
-            if totals.bytes_lost_median() == 0 {
+            let is_too_calm = only.is_none() && totals.bytes_lost_median() == 0;
+            if is_too_calm {
                 eprintln!("The run fails, because most of its seeds have lost no unsynced write.");
             }
-            Ok(verdict(totals.failures.is_empty() && totals.bytes_lost_median() > 0))
+            Ok(verdict(totals.failures.is_empty() && !is_too_calm))
         }
         Action::Replay { seed, verbose, page, no_page, time_limit } => {
             let has_passed = replay(world, &seed, verbose, Duration::from_secs(time_limit));
@@ -224,7 +228,13 @@ fn verdict(good: bool) -> ExitCode {
 }
 
 /// Runs seeds in parallel and prints progress, failures and totals.
-fn run_all(world: &Simulator, seeds: Range<u64>, threads: u64, out: &Path) -> Totals {
+fn run_all(
+    world: &Simulator,
+    seeds: Range<u64>,
+    only: Option<&'static str>,
+    threads: u64,
+    out: &Path,
+) -> Totals {
     let Range { start: from, end: to } = seeds;
     let next = AtomicU64::new(from);
     let totals = Mutex::new(Totals::default());
@@ -237,13 +247,13 @@ fn run_all(world: &Simulator, seeds: Range<u64>, threads: u64, out: &Path) -> To
                     if seed >= to {
                         return;
                     }
-                    let options = RunOptions { seed, ..RunOptions::default() };
+                    let options = RunOptions { seed, only, ..RunOptions::default() };
                     let report = watched(seed, || (world.run)(options, &|| ()));
                     let mut totals = totals.lock().expect("no run panics while it holds this");
                     totals.add(&report);
                     if let Some(failure) = world.failure(&report) {
                         println!("{failure}");
-                        let seed = Seed { seed, mask: None, only: None, mutant: None };
+                        let seed = Seed { seed, mask: None, only, mutant: None };
                         if totals.failures.len() <= PAGES_MAX
                             && let Err(error) = write_page(world, &seed, out)
                         {
