@@ -56,7 +56,7 @@ const EDGES: &[(&str, &str)] = &[
     ("sim/common", "core storage"),
     ("sim/host", "archive core host member net settings sim-common storage tls"),
     ("sim/kit", "client core faults host member net report server sim-common sim-host storage"),
-    ("sim/madsim", "core host member net settings sim sim-host storage"),
+    ("sim/madsim", "archive core host member net settings sim sim-host storage"),
     ("sim/model", "core"),
     ("sim/planted", ""),
     ("sim/report", ""),

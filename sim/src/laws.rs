@@ -36,6 +36,8 @@
 //! | O5 | no empty store | No member serves an empty store while it reaches one of its peers that has keys. | `world/clumsy/clients.rs` |
 //! | O8 | start from copies | Members start from copies of their files, and serve a state that the original has had. | `world/clumsy/copies.rs` |
 //! | O9 | deleted log | A member whose log files were deleted, and that is stopped in order, starts with all its writes. | `world/clumsy/copies.rs` |
+//! | O10 | one meaning | No client sees one revision with two meanings, unless the operator has chosen the revision, or no copy is left. | `../madsim/src/forgetful/laws.rs` |
+//! | O11 | no silent loss | No acknowledged write that a running peer or the archive holds is dropped, unless the operator has said so. | `../madsim/src/forgetful/laws.rs` |
 //! | N2 | one-way connections | A member serves although connections with its peers can be dialled in one direction only. | `world/clumsy/firewall.rs` |
 //! | N3 | clones | A clone gets no message unless a peer has dialled it, and does not displace an original that cannot be dialled. | `world/clumsy/firewall.rs` |
 //! | T1 | etcd understands | An etcd takes all entries, messages and snapshots of Holdfast, and both have the same state. | `world/takeover.rs` |
@@ -521,11 +523,11 @@ pub(crate) fn statement(id: &str) -> &'static str {
 }
 
 /// Laws without a checker. The simulator itself detects when they are broken.
-const LAWS_WITHOUT_CHECKER: [&str; 50] = [
+const LAWS_WITHOUT_CHECKER: [&str; 52] = [
     "B1", "B2", "B3", "B4", "B5", "B6", "D2", "D4", "D5", "D6", "D7", "F1", "P0", "P1", "P2", "W0",
     "R13", "R20", "R21", "R22", "R23", "R24", "T1", "T2", "T3", "V1", "V2", "V3", "V4", "V5", "V6",
     "O0", "O1", "O2", "O3", "O4", "O5", "O6", "O7", "O8", "O9", "N1", "N2", "N3", "C1", "C2", "C3",
-    "C4", "C5", "H4",
+    "C4", "C5", "H4", "O10", "O11",
 ];
 
 pub struct Checkers {

@@ -40,6 +40,8 @@ pub mod shared {
     pub use crate::laws::verifier::{Verifier, commands_of};
     pub use crate::traffic::http2::token_of;
     pub use crate::traffic::requests::is_write;
+    pub use crate::world::archive::bucket::{Bucket, snapshot_file};
+    pub use crate::world::scenario::{put, quiet};
 }
 
 mod old_paths;

@@ -32,7 +32,7 @@ use archive::SimArchive;
 use liveness::{Liveness, LivenessHandler};
 use report::Report;
 
-mod archive;
+pub(crate) mod archive;
 mod boot;
 mod clumsy;
 mod committed_log;
@@ -46,7 +46,7 @@ mod lost_disk;
 mod replacement;
 pub mod report;
 pub mod rot;
-mod scenario;
+pub(crate) mod scenario;
 mod slow_link;
 mod takeover;
 mod troubled;

@@ -63,6 +63,14 @@ pub trait SimHost: Copy + Send + 'static {
         Err("this simulation has no archive".to_owned())
     }
 
+    /// Lists the archives of all clusters, for a member that founds `cluster`.
+    ///
+    /// # Errors
+    /// An archive cannot be read.
+    fn probe_archive(self, cluster: ClusterId) -> Result<Vec<Catalog>, String> {
+        Ok(vec![self.list_archive(cluster)?])
+    }
+
     /// Starts the member. The host must replace the random numbers of `config` by its own.
     ///
     /// # Errors

@@ -72,6 +72,14 @@ impl<H: SimHost> Machine for SimMachine<H> {
         self.0.list_archive(cluster)
     }
 
+    async fn probe_archive(
+        self,
+        _: &ArchiveFlags,
+        cluster: ClusterId,
+    ) -> Result<Vec<Catalog>, String> {
+        self.0.probe_archive(cluster)
+    }
+
     async fn serve(
         self,
         _: &Config,

@@ -179,7 +179,7 @@ impl Call {
         (op, answered)
     }
 
-    async fn exchange(
+    pub async fn exchange(
         &self,
         world: &World,
         channel: &Channel,

@@ -8,7 +8,7 @@
 //! Worked example: the disk of h2 fails, and its member halts with the disk's error. That is allowed.
 //! The process starts again 300 ms later.
 
-mod edges;
+pub(crate) mod edges;
 mod machine;
 mod observer;
 
@@ -31,9 +31,10 @@ use machine::MadsimHost;
 /// The time after which a process that has ended by itself is started again.
 const RESTART: Duration = Duration::from_millis(300);
 
-pub(crate) fn add_node(world: &World, host: &Host) {
+/// Makes the node of a host. `run` is its process, and gets the host's number.
+pub(crate) fn add_node<F: Future + 'static>(world: &World, host: &Host, run: fn(usize) -> F) {
     let (number, handle) = (host.number, Handle::current());
-    let node = handle.create_node().ip(address(number)).init(move || run_process(number));
+    let node = handle.create_node().ip(address(number)).init(move || run(number));
     let node = *host.node.get_or_init(|| node.build().id());
     // madsim starts a node's process at once, so kill it until it is due.
     handle.kill(node);
@@ -62,7 +63,7 @@ pub(crate) fn start_if_due(world: &World, host: &Host) {
     Handle::current().restart(host.node());
 }
 
-async fn run_process(number: usize) {
+pub(crate) async fn run_process(number: usize) {
     let world = world();
     let host = &world.hosts[number];
     let (config, control) = {
@@ -138,7 +139,7 @@ pub(crate) fn crash(world: &World, host: &Host, power: bool, lasts: Duration) {
     }
 }
 
-fn end_process(world: &World, host: &Host, power: bool, lasts: Duration) {
+pub(crate) fn end_process(world: &World, host: &Host, power: bool, lasts: Duration) {
     world.network.set_power(address(host.number), !power);
     Handle::current().kill(host.node());
     stop_member(world, host);

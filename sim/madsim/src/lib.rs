@@ -4,10 +4,11 @@
 //! Each member runs the production startup code, which finds its identity in its data directory or
 //! asks its peers. Then it runs the production driver loop, peer connections, TLS, services and
 //! graceful stop, as tasks of madsim. The disks, the clients' requests and the checkers are those
-//! of `holdfast-sim`. `run.rs` runs a seed, and `faults/schedule.rs` lists the faults.
+//! of `holdfast-sim`. `run.rs` runs a seed, and `faults/schedule.rs` lists the faults. A second
+//! run of each seed has restores, forced starts and an archive (`forgetful.rs`).
 //!
 //! Leaves out what needs threads or a real file system: the folders of the data directory and their
-//! locks, discovery, HTTP/1, metrics and the archive. madsim's connections have no backpressure, and
+//! locks, discovery, HTTP/1 and metrics. madsim's connections have no backpressure, and
 //! all its nodes share one wall clock.
 //!
 //! Law: the same seed, mask and build always give the same trace, on any thread.
@@ -17,6 +18,7 @@
 mod certificates;
 mod clients;
 mod faults;
+mod forgetful;
 mod host;
 mod network;
 mod operator;

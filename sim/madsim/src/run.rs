@@ -17,7 +17,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use holdfast_core::api::status::Role;
-use holdfast_settings::config::ids;
+use holdfast_settings::config::{Config, ids};
 use holdfast_sim::clients::workload::Client;
 use holdfast_sim::clients::workload::watch::WatchClient;
 use holdfast_sim::config::{RngPurpose, SeedConfig};
@@ -36,8 +36,8 @@ use crate::faults::schedule::{Fault, Kind, schedule};
 use crate::network::Firewall;
 use crate::world::host_state::Host;
 use crate::world::settings::{CLIENTS, InitialCluster, Settings, address};
-use crate::world::{Phase, TICK, World, truth, world};
-use crate::{clients, faults, host, operator};
+use crate::world::{BEFORE_RUN, Phase, TICK, World, truth, world};
+use crate::{clients, faults, forgetful, host, operator};
 
 /// The time during which faults begin.
 const CHAOS: Duration = Duration::from_secs(40);
@@ -72,13 +72,32 @@ pub(crate) fn faults_of(seed: u64) -> Vec<String> {
     schedule(&config_of(seed)).iter().map(ToString::to_string).collect()
 }
 
-/// Runs a seed in a new thread, which calls `prepare` first.
+/// Runs a seed: its main run, and then the run with a forgetful operator.
 pub(crate) fn run(options: RunOptions, prepare: &(dyn Fn() + Sync)) -> Report {
+    if options.only.is_some_and(|law| forgetful::LAWS.contains(&law)) {
+        return in_own_thread(options, prepare, forgetful::simulate);
+    }
+    let mut report = in_own_thread(options.clone(), prepare, simulate);
+    if options.only.is_none() && report.violation.is_none() {
+        let next = in_own_thread(options, prepare, forgetful::simulate);
+        report.counts.compared.extend(&next.counts.compared);
+        report.add_verdict(forgetful::NAME, next);
+    }
+    report
+}
+
+/// Calls `prepare` and `simulate` in a new thread.
+fn in_own_thread(
+    options: RunOptions,
+    prepare: &(dyn Fn() + Sync),
+    simulate: fn(&Runtime, RunOptions) -> Report,
+) -> Report {
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().name(format!("seed-{}", options.seed));
         let thread = thread.stack_size(16 << 20).spawn_scoped(scope, || {
             // madsim seeds the hash maps of a thread, so the thread must not have created any before.
             let runtime = Runtime::with_seed_and_config(options.seed, madsim::Config::default());
+            runtime.block_on(async { madsim::time::advance(BEFORE_RUN) });
             prepare();
             simulate(&runtime, options)
         });
@@ -91,22 +110,36 @@ pub(crate) fn run(options: RunOptions, prepare: &(dyn Fn() + Sync)) -> Report {
 
 fn simulate(runtime: &Runtime, options: RunOptions) -> Report {
     let config = config_of(options.seed);
-    let all = schedule(&config);
-    let world = new_world(config, &all, &options).enter();
-    let now = Cell::new(Moment(0));
+    let (all, settings) = (schedule(&config), Settings::draw(&config));
+    let world = new_world(config, settings, &all, &options).enter();
+    for host in &world.hosts[..world.config.members] {
+        host.state.borrow_mut().config = Some(founder(&world.config, &world.settings, host.number));
+    }
+    let (now, faults, mask) = (Cell::new(Moment(0)), all.len() as u32, options.mask.clone());
+    let conductor = move || conduct(all.clone(), mask.clone());
     let ran = catch_unwind(AssertUnwindSafe(|| {
-        runtime.block_on(supervise(&world, all.clone(), options.mask.clone(), &now));
+        runtime.block_on(supervise(&world, host::run_process, conductor, &now));
     }));
+    Report { faults, ..conclude(&world, options, ran, now.get()) }
+}
+
+/// The report of a run that has ended at `end`, by itself or with a panic.
+pub(crate) fn conclude(
+    world: &World,
+    options: RunOptions,
+    ran: std::thread::Result<()>,
+    end: Moment,
+) -> Report {
     let checkers = Checkers::new(None);
     let mut verifier = world.verifier.replace(Verifier::new(checkers, &[], RATE_TRUE));
     if let Err(panic) = ran {
         let what = format!("a task panics: {}", panic_message(&*panic));
-        verifier.broke(Violation { checker: "P0", at: now.get(), what });
+        verifier.broke(Violation { checker: "P0", at: end, what });
     }
-    holdfast_sim::page::offer(&verifier, now.get());
+    holdfast_sim::page::offer(&verifier, end);
     let mut counts = Counts {
         operations: verifier.history().completed() as u64,
-        simulated: now.get().since(Moment(0)),
+        simulated: end.since(Moment(0)),
         revisions: verifier.model().revision().0 as u64,
         entries: verifier.log().len() as u64,
         over_http2: 1,
@@ -119,7 +152,7 @@ fn simulate(runtime: &Runtime, options: RunOptions) -> Report {
         seed: options.seed,
         members: world.config.members,
         mask: options.mask,
-        faults: all.len() as u32,
+        faults: 0,
         swarm: format!("{}{}", SeedConfig { edges, ..world.config.clone() }, world.settings),
         trace: world.trace.get(),
         counts,
@@ -128,12 +161,19 @@ fn simulate(runtime: &Runtime, options: RunOptions) -> Report {
     }
 }
 
-fn new_world(mut config: SeedConfig, faults: &[Fault], options: &RunOptions) -> World {
-    let settings = Settings::draw(&config);
+fn founder(config: &SeedConfig, settings: &Settings, host: usize) -> Config {
+    settings.config(host, &InitialCluster { hosts: (0..config.members).collect(), is_new: true })
+}
+
+pub(crate) fn new_world(
+    mut config: SeedConfig,
+    settings: Settings,
+    faults: &[Fault],
+    options: &RunOptions,
+) -> World {
     let hosts: Vec<Host> = (0..config.work.places).map(|host| Host::new(host, &config)).collect();
-    let initial = InitialCluster { hosts: (0..config.members).collect(), is_new: true };
-    let founders = initial.hosts.iter().map(|host| settings.config(*host, &initial));
-    let founders: Vec<_> = founders.collect();
+    let founders =
+        Vec::from_iter((0..config.members).map(|host| founder(&config, &settings, host)));
     let drifts = faults.iter().filter_map(|fault| match fault.kind {
         Kind::Drift { rate } => Some(rate),
         _ => None,
@@ -146,9 +186,8 @@ fn new_world(mut config: SeedConfig, faults: &[Fault], options: &RunOptions) -> 
         config.faults.clock = 0;
         config.rates.push(RATE_OF_JUMPS);
     }
-    for (host, founder) in hosts.iter().zip(founders) {
-        verifier.member_number(ids::of(&founder).0);
-        host.state.borrow_mut().config = Some(founder);
+    for founder in &founders {
+        verifier.member_number(ids::of(founder).0);
     }
     World {
         clients: RefCell::new((0..config.work.clients).map(|n| Client::new(&config, n)).collect()),
@@ -170,11 +209,15 @@ fn new_world(mut config: SeedConfig, faults: &[Fault], options: &RunOptions) -> 
 
 /// Starts the processes of the members whenever they are due, until the run ends. `now` follows the
 /// true time, which cannot be read after a panic.
-async fn supervise(world: &World, faults: Vec<Fault>, mask: Mask, now: &Cell<Moment>) {
+pub(crate) async fn supervise<P: Future + 'static, C: Future + 'static>(
+    world: &World,
+    process: fn(usize) -> P,
+    conductor: impl Fn() -> C + Send + Sync + 'static,
+    now: &Cell<Moment>,
+) {
     faults::calm_links(world);
-    world.hosts.iter().for_each(|host| host::add_node(world, host));
+    world.hosts.iter().for_each(|host| host::add_node(world, host, process));
     let handle = Handle::current();
-    let conductor = move || conduct(faults.clone(), mask.clone());
     let clients = handle.create_node().ip(CLIENTS).init(conductor).build().id();
     while world.phase.get() < Phase::Over && world.verifier.borrow().violation().is_none() {
         if world.is_chaos() && truth() >= Moment(0).after(world.config.chaos) {

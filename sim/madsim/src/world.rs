@@ -36,6 +36,10 @@ pub(crate) const TICK: Duration = Duration::from_millis(10);
 /// madsim may need ten seconds to notice that a long partition has ended.
 const RECOVERY: Duration = Duration::from_secs(40);
 
+/// The time that passes before a run. madsim's wall clock begins in 2022, and a member that raises the
+/// revision would take that for a wrong clock.
+pub(crate) const BEFORE_RUN: Duration = Duration::from_hours(5 * 365 * 24);
+
 thread_local!(static WORLD: OnceCell<Rc<World>> = const { OnceCell::new() });
 
 pub(crate) fn world() -> Rc<World> {
@@ -44,7 +48,7 @@ pub(crate) fn world() -> Rc<World> {
 
 /// The true time since the start of the seed.
 pub(crate) fn truth() -> Moment {
-    Moment(0).after(TimeHandle::current().elapsed())
+    Moment(0).after(TimeHandle::current().elapsed() - BEFORE_RUN)
 }
 
 /// The phases of a run, in their order.

@@ -36,9 +36,10 @@ fn seeds_keep_the_laws_and_their_faults_have_effects() {
     assert!(!totals.contains("mattered: ;"), "no bad disk: {totals}");
     let (_, compared) = totals.split_once("comparisons ").expect("the totals have them");
     let words: Vec<&str> = compared.split_whitespace().collect();
-    for law in
-        ["R1", "R2", "R3", "R5", "R6", "R7", "R11", "K1", "K1b", "W3", "L1", "L6", "A7", "D1"]
-    {
+    for law in [
+        "R1", "R2", "R3", "R5", "R6", "R7", "R11", "K1", "K1b", "W3", "L1", "L6", "A7", "D1",
+        "O10", "O11",
+    ] {
         let times = words.windows(2).find(|pair| pair[0] == law).map(|pair| pair[1]);
         assert!(times.is_some_and(|times| times != "0"), "{law} has compared nothing: {totals}");
     }

@@ -42,6 +42,7 @@ use gaps::Losses;
 use object_store::{ObjectStore, StoreClient};
 use wall_clocks::WallClocks;
 
+pub(crate) mod bucket;
 mod client_view;
 mod gaps;
 mod object_store;

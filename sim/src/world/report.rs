@@ -39,7 +39,8 @@ impl Report {
     }
 
     /// Adds the trace and the violations of a later run of the same seed. `name` names that run.
-    pub(super) fn add_verdict(&mut self, name: &str, next: Report) {
+    #[doc(hidden)]
+    pub fn add_verdict(&mut self, name: &str, next: Report) {
         self.trace = self.trace.rotate_left(1) ^ next.trace;
         let tell = |violation: Violation| {
             let what = format!("in {name}: {}", violation.what);
@@ -56,7 +57,7 @@ impl Report {
         let counts = &self.counts;
         if counts.events == 0
             && (counts.two_histories > 0
-                || ["R23", "T3", "O3", "O6", "C1", "C3", "C4", "C5"]
+                || ["R23", "T3", "O3", "O6", "O10", "C1", "C3", "C4", "C5"]
                     .iter()
                     .any(|law| counts.compared.contains_key(law)))
         {

@@ -37,7 +37,7 @@ pub(super) const STEP: Duration = Duration::from_millis(50);
 pub(super) const REPEAT: Duration = Duration::from_millis(500);
 
 /// The settings of a seed, without clients and with good links and clocks.
-pub(super) fn quiet(seed: u64, members: usize, spares: usize) -> SeedConfig {
+pub fn quiet(seed: u64, members: usize, spares: usize) -> SeedConfig {
     let (mut drawn, places) = (SeedConfig::draw(seed), members + spares);
     // Scenarios limit the retained log only by its number of entries.
     drawn.limits.catchup_bytes = None;
@@ -62,7 +62,7 @@ pub(super) struct Scenario {
     pub world: World,
 }
 
-pub(super) fn put(key: &str) -> Op {
+pub fn put(key: &str) -> Op {
     Op::Put(Put {
         key: key.to_owned().into(),
         value: "v".into(),

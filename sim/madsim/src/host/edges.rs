@@ -23,7 +23,7 @@ use holdfast_sim::shared::Asked;
 use crate::network::Stream;
 use crate::runtime::HostRuntime;
 
-pub(super) struct Edges {
+pub(crate) struct Edges {
     runtime: HostRuntime,
     /// One recorder for each edge, including the one on the driver's thread.
     recorders: RefCell<Vec<Rc<Recorder>>>,

@@ -7,12 +7,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_core::id::Incarnation;
-use holdfast_core::limits::Limits;
 use holdfast_core::store::Fault;
 use holdfast_core::support::answer_memory::AnswerMemory;
 use holdfast_member::config::MemberConfig;
-use holdfast_member::driver::recovery::BootConfig;
 use holdfast_member::edge::Helpers;
 use holdfast_member::member::{Disks, Member};
 use holdfast_sim::hardware::disk::SimDisk;
@@ -118,16 +115,8 @@ impl MadsimHost {
         let mut verifier = world.verifier.borrow_mut();
         let number = verifier.member_number(id);
         let state = &mut *world.hosts[self.0].state.borrow_mut();
-        let (auto_replace, quota_bytes) = (config.boot.limits.auto_replace, seed.quotas[number]);
-        let boot = BootConfig {
-            incarnation: Incarnation(state.rng.next() | 1),
-            boot_id: state.boot_id,
-            limits: Limits { auto_replace, quota_bytes, ..seed.limits.clone() },
-            seed: state.rng.next(),
-            wal: seed.wal_options(),
-            engine: seed.engine_options(state.rng.next()),
-            ..config.boot
-        };
+        let mut boot = state.boot(config.boot, seed);
+        boot.limits.quota_bytes = seed.quotas[number];
         let listed = verifier.model().members().get(&id);
         state.is_wiped &= listed.is_none_or(|member| !member.client_urls.is_empty());
         state.member = Some((number, boot.clone()));

@@ -76,10 +76,7 @@ impl Observer for SimObserver {
             drop(verifier);
             op.into_iter().for_each(|op| world.see(&Seen::Replied { op }));
         }
-        let mut state = self.host().state.borrow_mut();
-        let visitors = state.process.as_mut().map(|process| std::mem::take(&mut process.visitors));
-        drop(state);
-        visitors.into_iter().flatten().for_each(|visit| visit(driver));
+        self.host().admit_visitors(driver);
     }
 
     fn turned(&self, _: &Status, _: &[Fact]) {}

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_core::api::status::Status;
-use holdfast_core::id::MemberId;
+use holdfast_core::id::{Incarnation, MemberId};
+use holdfast_core::limits::Limits;
 use holdfast_core::store::Fault;
 use holdfast_core::support::rng::Rng;
 use holdfast_core::time::Instant;
@@ -162,6 +163,29 @@ impl Host {
         let visitor = Box::new(|driver: &Driver| drop(answer.send(look(driver))));
         self.state.borrow_mut().process.as_mut()?.visitors.push(visitor);
         answered.await.ok()
+    }
+
+    /// Calls the functions that wait for a turn of the driver.
+    pub fn admit_visitors(&self, driver: &Driver) {
+        let mut state = self.state.borrow_mut();
+        let visitors = state.process.as_mut().map(|process| std::mem::take(&mut process.visitors));
+        drop(state);
+        visitors.into_iter().flatten().for_each(|visit| visit(driver));
+    }
+}
+
+impl HostState {
+    /// Replaces the sizes, limits and random numbers of a start by those of the seed.
+    pub fn boot(&mut self, given: BootConfig, seed: &SeedConfig) -> BootConfig {
+        BootConfig {
+            incarnation: Incarnation(self.rng.next() | 1),
+            boot_id: self.boot_id,
+            limits: Limits { auto_replace: given.limits.auto_replace, ..seed.limits.clone() },
+            seed: self.rng.next(),
+            wal: seed.wal_options(),
+            engine: seed.engine_options(self.rng.next()),
+            ..given
+        }
     }
 }
 

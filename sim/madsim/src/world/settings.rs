@@ -19,6 +19,7 @@ pub(crate) struct Settings {
 }
 
 /// How a member without data finds its cluster.
+#[derive(Default)]
 pub(crate) struct InitialCluster {
     /// The hosts in `--initial-cluster`.
     pub hosts: Vec<usize>,
@@ -43,14 +44,24 @@ impl Settings {
 
     /// The configuration of a member, read from a command line as the server reads it.
     pub fn config(&self, host: usize, initial: &InitialCluster) -> Config {
+        self.config_with(host, initial, Vec::new())
+    }
+
+    /// As [`Settings::config`], with further flags.
+    pub fn config_with(
+        &self,
+        host: usize,
+        initial: &InitialCluster,
+        mut flags: Vec<String>,
+    ) -> Config {
         let peer_url = self.peer_url(host);
         let client_url = format!("{}://{}:{CLIENT_PORT}", scheme(self.client_tls), address(host));
         let listed = initial.hosts.iter().map(|host| format!("h{host}={}", self.peer_url(*host)));
-        let mut flags = vec![
+        flags.extend([
             format!("--initial-cluster={}", Vec::from_iter(listed).join(",")),
             format!("--initial-cluster-state={}", if initial.is_new { "new" } else { "existing" }),
             format!("--auto-replace={}", self.auto_replace),
-        ];
+        ]);
         if let Some(Certificates { folder, .. }) = &self.certificates {
             let file =
                 |flag: &str, name| format!("--{flag}={}", folder.path().join(name).display());

@@ -197,7 +197,7 @@ impl ObjectStore {
         if fails { Err(()) } else { Ok(bytes) }
     }
 
-    fn list(&self, after: Option<(Timeline, Index)>) -> Vec<Object> {
+    pub(super) fn list(&self, after: Option<(Timeline, Index)>) -> Vec<Object> {
         let objects = self.objects.values().map(|(object, _)| *object);
         let dated = |one: Object| Object { written: self.clocks.of_store(one.written), ..one };
         objects.filter(|object| object.name.is_in(after)).map(dated).collect()
@@ -205,7 +205,7 @@ impl ObjectStore {
 }
 
 /// The file of a snapshot, or `None` if a value cannot be read.
-fn made(state: Snapshot) -> Option<Bytes> {
+pub fn made(state: Snapshot) -> Option<Bytes> {
     let mut making = Making::new(state).expect("the state fits into the format");
     let mut content = Vec::new();
     loop {

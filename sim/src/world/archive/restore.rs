@@ -8,6 +8,7 @@ use holdfast_archive::inventory::{Inventory, Object, Plan, Target};
 use holdfast_archive::time::Time;
 use holdfast_core::api::response::Member;
 use holdfast_core::id::{Index, Position, Revision};
+use holdfast_core::limits::Limits;
 use holdfast_core::mvcc::hash::hash_kv;
 use holdfast_core::mvcc::memory_store::MemoryStore;
 use holdfast_core::support::rng::Rng;
@@ -112,18 +113,7 @@ impl SimArchive {
         cx: &Context,
     ) -> Result<(Plan, MemoryStore), String> {
         let (plan, until) = self.plan_restore(objects, target, cx)?;
-        let base = objects[&plan.base.name.to_string()].1.to_vec();
-        check(&base, Path::new("the snapshot"))?;
-        let members: Vec<Member> = model.members().values().cloned().collect();
-        let removed: Vec<u64> = model.removed().iter().map(|id| id.0).collect();
-        let at = Position::new(1, 1);
-        let place = restore::NewState { at, members: &members, removed: &removed, bump: None };
-        let mut store = MemoryStore::default();
-        let (_, state) = take_base(&base, &place, &mut store, &mut |_, _| ())?;
-        let log_object = |log: &Object| log_object(objects, log);
-        let logs = Logs { segment: &log_object, plan: &plan, until };
-        logs.replay((&cx.config.limits, at, true), &state, &mut store, &mut |_, _| ())
-            .map_err(|error| error.to_string())?;
+        let store = replay(objects, &plan, until, model, &cx.config.limits)?;
         Ok((plan, store))
     }
 
@@ -176,6 +166,29 @@ impl SimArchive {
         }
         model
     }
+}
+
+/// Restores the objects of a plan, with the members of `model`.
+pub(super) fn replay(
+    objects: &Objects,
+    plan: &Plan,
+    until: Until,
+    model: &Model,
+    limits: &Limits,
+) -> Result<MemoryStore, String> {
+    let base = objects[&plan.base.name.to_string()].1.to_vec();
+    check(&base, Path::new("the snapshot"))?;
+    let members: Vec<Member> = model.members().values().cloned().collect();
+    let removed: Vec<u64> = model.removed().iter().map(|id| id.0).collect();
+    let at = Position::new(1, 1);
+    let place = restore::NewState { at, members: &members, removed: &removed, bump: None };
+    let mut store = MemoryStore::default();
+    let (_, state) = take_base(&base, &place, &mut store, &mut |_, _| ())?;
+    let log_object = |log: &Object| log_object(objects, log);
+    let logs = Logs { segment: &log_object, plan, until };
+    logs.replay((limits, at, true), &state, &mut store, &mut |_, _| ())
+        .map_err(|error| error.to_string())?;
+    Ok(store)
 }
 
 /// Damages an object that a plan needs: removes it, cuts it off, changes a bit, or replaces its

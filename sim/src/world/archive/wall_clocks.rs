@@ -55,6 +55,11 @@ impl WallClocks {
         WallClocks { epoch: Time(1_000_000_000_000), behind, jump }
     }
 
+    /// Clocks that all show the true time.
+    pub fn exact(epoch: Time) -> WallClocks {
+        WallClocks { epoch, behind: [0; 7], jump: None }
+    }
+
     /// The true time.
     pub fn at(&self, now: Moment) -> Time {
         Time(self.epoch.0 + now.0 / 1_000_000)

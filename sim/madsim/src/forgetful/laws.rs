@@ -1,0 +1,114 @@
+//! Checks the laws O10 and O11 against the answers that clients get.
+//!
+//! Each put writes a new key, and nobody deletes. So the newest key of a state identifies that state.
+//!
+//! | law | what must hold |
+//! |---|---|
+//! | O10 | No client sees one revision with two meanings. |
+//! | O11 | No acknowledged write that a reachable copy holds is dropped, unless the operator has said so. |
+//!
+//! The hosts of one *side* must serve each other's writes. The operator begins a new side with each
+//! command that may give up writes, and names the writes that the side still owes. Revisions are
+//! compared within an *era*. An era begins only if the operator chooses the revision, or founds a
+//! cluster where no copy can be reached.
+//!
+//! Worked example: the keys 1 to 9 are acknowledged. The survivor has shown 1 to 5, and the archive has
+//! 1 to 8. The side of its forced start owes 1 to 8.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_core::id::Revision;
+
+pub(super) const ONE_MEANING: &str = "O10";
+pub(super) const NO_SILENT_LOSS: &str = "O11";
+
+pub(super) type Key = usize;
+pub(super) type Keys = BTreeSet<Key>;
+
+/// A broken law, and how it was broken.
+pub(super) type Breach = (&'static str, String);
+
+/// The number of a side.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Side(usize);
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Era(usize);
+
+#[derive(Default)]
+pub(super) struct Ledger {
+    /// The era of each side, and the acknowledged writes that it owes.
+    sides: Vec<(Era, Keys)>,
+    /// The era in which each key was sent.
+    eras: Vec<Era>,
+    /// The newest key at each revision that a client has seen.
+    meanings: BTreeMap<(Era, Revision), Key>,
+    pub compared: BTreeMap<&'static str, u64>,
+}
+
+impl Ledger {
+    /// Begins a side in the era of `like`, or else in a new era.
+    pub fn begin_side(&mut self, like: Option<Side>, owed: Keys) -> Side {
+        let number = self.sides.len();
+        self.sides.push((like.map_or(Era(number), |like| self.sides[like.0].0), owed));
+        Side(number)
+    }
+
+    pub fn owed(&self, side: Side) -> Keys {
+        self.sides[side.0].1.clone()
+    }
+
+    pub fn new_key(&mut self, side: Side) -> Key {
+        self.eras.push(self.sides[side.0].0);
+        self.eras.len() - 1
+    }
+
+    pub fn acknowledged(&mut self, side: Side, key: Key, at: Revision) -> Result<(), Breach> {
+        self.sides[side.0].1.insert(key);
+        self.see(at, key)
+    }
+
+    /// Checks a read of all keys at revision `at`. `found` has the revision of each key.
+    pub fn check_revisions(
+        &mut self,
+        at: Revision,
+        found: &BTreeMap<Revision, Key>,
+    ) -> Result<(), Breach> {
+        let newest = found.values().next_back().map(|key| (&at, key));
+        found.iter().chain(newest).try_for_each(|(at, key)| self.see(*at, *key))
+    }
+
+    /// Checks a linearizable read. `owed` is what its side owed when it was sent.
+    pub fn check_keys(&mut self, owed: &Keys, found: &Keys) -> Result<(), Breach> {
+        *self.compared.entry(NO_SILENT_LOSS).or_default() += owed.len() as u64;
+        let lacking = Vec::from_iter(owed.difference(found));
+        let Some(first) = lacking.first() else { return Ok(()) };
+        let (lacking, owed) = (lacking.len(), owed.len());
+        let what = format!("a read lacks {lacking} of {owed} acknowledged keys, such as {first}");
+        Err((NO_SILENT_LOSS, what))
+    }
+
+    fn see(&mut self, at: Revision, key: Key) -> Result<(), Breach> {
+        *self.compared.entry(ONE_MEANING).or_default() += 1;
+        match *self.meanings.entry((self.eras[key], at)).or_insert(key) {
+            known if known == key => Ok(()),
+            known => {
+                Err((ONE_MEANING, format!("{at} ends with key {key}, and before with {known}")))
+            }
+        }
+    }
+}
+
+const PREFIX: &str = "key-";
+const DIGITS: usize = 6;
+
+pub(super) fn name_of(key: Key) -> String {
+    format!("{PREFIX}{key:0DIGITS$}")
+}
+
+/// The keys that occur in some bytes. The search needs no decoder of the product.
+pub(super) fn keys_in(bytes: &[u8]) -> impl Iterator<Item = Key> {
+    let digits = bytes.windows(PREFIX.len() + DIGITS);
+    let digits = digits.filter_map(|window| window.strip_prefix(PREFIX.as_bytes()));
+    digits.filter_map(|digits| str::from_utf8(digits).ok()?.parse().ok())
+}
