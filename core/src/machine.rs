@@ -446,7 +446,7 @@ fn decide(draft: &mut Draft<'_>, op: &Op, budget: &mut Budget) -> Result<Body, R
             Body::Done
         }
         Op::Raise(order) => {
-            raise::perform(draft, order);
+            raise::perform(draft, order)?;
             Body::Done
         }
         Op::ClusterVersion(version) => {

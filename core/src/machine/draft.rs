@@ -104,8 +104,9 @@ impl<'a> Draft<'a> {
         self.next
     }
 
+    /// Raises the revision. The next change of a key takes the one after it.
     pub(super) fn set_revision(&mut self, revision: Revision) {
-        self.mark.revision = revision;
+        (self.mark.revision, self.next) = (revision, revision.after());
     }
 
     pub(super) fn set_compacted(&mut self, revision: Revision) {

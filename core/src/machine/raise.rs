@@ -21,24 +21,28 @@
 //!     margin would break law 1 for the next restore.
 //!  3. Otherwise the clock proves nothing, and the history begins 10^9 above the known revisions.
 //!  4. Uncommitted entries stay, because they may be acknowledged. But another leader may have given
-//!     their revisions to other writes. These *doubtful* revisions count as skipped, too.
+//!     their revisions to other writes. These *doubtful* revisions count as skipped, too. The raise puts
+//!     their keys again, so that no compare matches a revision of the other leader.
 //!
-//! Price: a key that a doubtful revision has written keeps that revision. The
-//! figure needs more than 32 bits. It has at most 14 digits until the year 2057.
+//! Price: the figure needs more than 32 bits. It has at most 14 digits until the year 2057. A key that
+//! is put again gets another version, although its write may have been committed.
 //!
 //! Worked example: a snapshot of r7 is restored ten seconds after 2026 has begun. The cluster goes on
 //! at r100001000000. A second restore of it, a minute later, goes on at r100007000000.
 
+use std::ops::ControlFlow;
+
 use bytes::{Buf, Bytes};
 
-use super::draft::Draft;
+use super::draft::{Draft, Written};
+use crate::api::kv::KeyValue;
 use crate::api::request::{Op, Raise};
 use crate::entry::command::Command;
 use crate::entry::{Entry, HardState, codec};
 use crate::id::{MemberId, Revision};
 use crate::mvcc::bump;
 use crate::mvcc::skipped::{self, Skipped};
-use crate::store::{Batch, Change, Store, Table, View};
+use crate::store::{Batch, Change, Fault, Row, Store, Table, View};
 
 const KEY: &[u8] = b"raise";
 
@@ -111,23 +115,43 @@ fn figure_of(unix_ms: u64) -> Option<i64> {
     elapsed.checked_mul(REVISIONS_PER_MS)?.checked_add(CLOCK_FIRST)
 }
 
-pub(super) fn perform(draft: &mut Draft<'_>, raise: &Raise) {
-    let mark = draft.view().mark();
+pub(super) fn perform(draft: &mut Draft<'_>, raise: &Raise) -> Result<(), Fault> {
+    let (view, mark) = (draft.view(), draft.view().mark());
     if raise.only_at.is_some_and(|revision| revision != mark.revision) {
-        return;
+        return Ok(());
     }
+    let certain =
+        Revision(mark.revision.0.saturating_sub_unsigned(raise.doubtful)).max(Revision::EMPTY);
+    let rewritten = live_changes_after(view, certain)?;
     draft.clear(Table::Meta, Bytes::from_static(KEY));
-    let Some(first) = first_revision(raise, mark.revision) else { return };
-    let mut skipped = Skipped::load(draft.view());
-    let certain = Revision(mark.revision.0.saturating_sub_unsigned(raise.doubtful));
-    skipped.0.push(certain.max(Revision::EMPTY).next()..first);
+    let Some(first) = first_revision(raise, mark.revision) else { return Ok(()) };
+    let mut skipped = Skipped::load(view);
+    skipped.0.push(certain.next()..first);
     draft.set(Table::Meta, Bytes::from_static(skipped::KEY), skipped.row(mark.compacted));
     draft.set_revision(first);
+    for (row, kv) in &rewritten {
+        let pair = KeyValue::decode(kv).expect("it was decoded before");
+        draft.put(pair.key, Some(*row), Written { value: pair.value, lease: row.lease });
+    }
+    Ok(())
+}
+
+/// The rows and pairs of the keys whose present value was written after `revision`.
+fn live_changes_after(view: &dyn View, revision: Revision) -> Result<Vec<(Row, Bytes)>, Fault> {
+    let mut found = Vec::new();
+    view.records(revision.after(), &mut |record| {
+        let row = KeyValue::decode(&record.kv).and_then(|pair| view.row(pair.key));
+        let row = row.filter(|row| row.modified == record.at && !row.is_tombstone());
+        found.extend(row.map(|row| (row, record.kv.clone())));
+        ControlFlow::Continue(())
+    })?;
+    Ok(found)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::request::Put;
     use crate::entry::EntryKind;
     use crate::id::{Incarnation, Index, LeaseId, Position, Term};
     use crate::limits::Limits;
@@ -169,6 +193,33 @@ mod tests {
         };
         assert_eq!([count(1, 2, 1), count(3, 2, 9)], [0, 0], "the only voter; a follower");
         assert_eq!([count(3, 2, 1), count(3, 3, 9), count(5, 2, 9)], [2; 3]);
+    }
+
+    #[test]
+    fn the_keys_of_doubtful_revisions_get_a_new_one() {
+        let mut store = MemoryStore::default();
+        let mut machine = Machine::load(&Limits::default(), &store);
+        let put = |key: &'static str| {
+            let (key, value, lease) = (key.into(), "v".into(), LeaseId::NONE);
+            Op::Put(Put {
+                key,
+                value,
+                lease,
+                prev_kv: false,
+                ignore_value: false,
+                ignore_lease: false,
+            })
+        };
+        let raise = Op::Raise(Raise { doubtful: 2, ..Raise::default() });
+        for op in [put("a"), put("b"), put("b"), raise] {
+            let command = Command::own(MemberId(1), Incarnation(1), op);
+            machine
+                .apply(Position::new(1, 1), &command, &mut store, &mut Applied::default())
+                .expect("no disk");
+        }
+        let modified = [b"a", b"b"].map(|key| store.row(key).map(|row| row.modified.main.0));
+        assert_eq!(modified, [Some(2), Some(4 + MARGIN + 1)]);
+        assert_eq!(Skipped::load(&store).0, [Revision(3)..Revision(4 + MARGIN)]);
     }
 
     #[test]

@@ -2,8 +2,11 @@
 //!
 //! Worked example: the store is at r7, and the member has no clock. It goes on at r1000000007.
 
-use holdfast_core::api::request::Raise;
-use holdfast_core::id::Revision;
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use holdfast_core::api::request::{Put, Raise};
+use holdfast_core::id::{LeaseId, RevSub, Revision};
 
 use crate::Model;
 
@@ -34,6 +37,21 @@ impl Model {
             let certain = (i128::from(self.revision.0) - i128::from(raise.doubtful)).max(1);
             self.raises.push((Revision(certain as i64), Revision(first as i64)));
             self.revision = Revision(first as i64);
+            self.put_again(Revision(certain as i64));
+        }
+    }
+
+    /// Puts the keys again that were last written after `certain`, in the order of those writes.
+    fn put_again(&mut self, certain: Revision) {
+        let live = self.newest().filter(|(_, it)| it.value.is_some() && it.at.main > certain);
+        let keys: BTreeMap<RevSub, Bytes> = live.map(|(key, it)| (it.at, key.clone())).collect();
+        let main = self.revision.next();
+        for (key, sub) in keys.into_values().zip(0..) {
+            let (value, lease) = (Bytes::new(), LeaseId::NONE);
+            let put =
+                Put { key, value, lease, prev_kv: false, ignore_value: true, ignore_lease: true };
+            self.put(&put, RevSub { main, sub });
+            self.revision = main;
         }
     }
 }

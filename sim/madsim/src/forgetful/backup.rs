@@ -53,7 +53,7 @@ impl Backup {
             }
         };
         if bump.is_none() {
-            raise::owe(&mut store, archived);
+            raise::owe(&mut store, archived, 0);
         }
         end(store)
     }
