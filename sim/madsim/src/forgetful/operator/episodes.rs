@@ -219,8 +219,8 @@ impl Operator<'_> {
 
     /// Restores and starts the members one by one. The old members may run until their turn.
     async fn restore(&mut self, backup: &Backup, hosts: &[usize]) -> Outcome {
-        let bump =
-            [Some(0), Some(1_000_000_000)].get(self.rng.below(10) as usize).copied().flatten();
+        // A larger number would put the revision ahead of the clock, where BACKUP.md promises less.
+        let bump = [Some(0), Some(100)].get(self.rng.below(10) as usize).copied().flatten();
         let like = Some(self.side).filter(|_| bump.is_none());
         let side = self.site.ledger.borrow_mut().begin_side(like, backup.keys.clone());
         let is_rolling = hosts.len() == HOSTS && self.rng.chance(30);
