@@ -112,7 +112,13 @@ fn the_commands_of_the_proxy_page_work() {
 #[test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn the_commands_of_the_troubleshooting_page_work() {
-    run("troubleshooting", after_three_members("docs/TROUBLESHOOTING.md"));
+    let mut all = after_three_members("docs/TROUBLESHOOTING.md");
+    // The page begins with the loss of the majority, and its other commands need all members.
+    let mut forced = all.remove(1);
+    forced.commands.insert_str(0, "stop m2; stop m3\n");
+    forced.printed.push("…, started, m1, …".into());
+    all.push(forced);
+    run("troubleshooting", all);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! What a member can find wrong about itself or its peers, and what an operator can do about it.
 //!
-//! The log line, the table in `docs/TROUBLESHOOTING.md` and the operator of the simulator all use these
+//! The log line, `docs/FENCED.md` and the operator of the simulator all use these
 //! values. So the simulator carries out the same steps that an operator reads.
 //!
 //! Laws:
@@ -291,9 +291,7 @@ impl Finding {
     pub fn advice(self, remedy: &Remedy, to: &Addressee<'_>) -> String {
         match (sentence(remedy, to), self.remedies()) {
             (only, [_]) => only,
-            (best, _) => {
-                best + " For other cases, look this message up in docs/TROUBLESHOOTING.md."
-            }
+            (best, _) => best + " For other cases, look this message up in docs/FENCED.md.",
         }
     }
 }

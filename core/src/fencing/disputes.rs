@@ -32,7 +32,7 @@
 //! A member that stops as an old copy (law 5) marks its data directory, and does not start from it
 //! again (`server/member/src/driver/recovery/old_copy.rs`). **Until the first peer reaches it, such
 //! a member serves clients as a cluster of its own.** Nothing on its disk shows that there are
-//! other members. `docs/TROUBLESHOOTING.md` describes this window.
+//! other members. `docs/FENCED.md` describes this window.
 //!
 //! Worked example: n1 and n2 were restored, and n3 returns with its old data. n1 counts one voter
 //! of another history, and goes on. n3 counts two, and stops.

@@ -1,4 +1,4 @@
-//! Checks that `docs/TROUBLESHOOTING.md` has each finding (a problem that a member detects), and
+//! Checks that `docs/FENCED.md` has each finding (a problem that a member detects), and
 //! exactly its remedies, in the words that members log.
 
 use std::collections::BTreeSet;
@@ -8,15 +8,15 @@ use std::path::Path;
 use holdfast_core::fencing::advice::{Addressee, Consequence, Finding, sentence};
 
 #[test]
-fn the_troubleshooting_document_has_the_advice_that_members_log() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/TROUBLESHOOTING.md");
+fn the_manual_has_the_advice_that_members_log() {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/FENCED.md");
     let page = fs::read_to_string(&path).expect("the page exists");
     let list_after = |text: &str| {
         let (_, rest) = page.split_once(text).unwrap_or_else(|| panic!("the page lacks: {text}"));
         let items = rest.lines().map(|line| line.strip_prefix("- "));
         Vec::from_iter(items.skip_while(Option::is_none).map_while(|item| item.map(str::to_owned)))
     };
-    let last_resorts = list_after("### Last resorts");
+    let last_resorts = list_after("## Last resorts");
     for finding in Finding::ALL {
         let consequence = match finding.consequence() {
             Consequence::GoesOn => "goes on",
