@@ -148,7 +148,7 @@ pub const FLAGS: &[Flag] = &[
         Switch,
         Served,
         "false",
-        "Give all other members up: this one goes on alone with its data.",
+        "Give all other members up, unless this one can elect a leader with them: it goes on alone with its data.",
     ),
     flag(
         "initial-cluster-token",
