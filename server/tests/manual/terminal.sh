@@ -45,6 +45,7 @@ serve() (
         export ETCD_LISTEN_PEER_URLS=http://127.0.0.1:2380 ETCD_INITIAL_ADVERTISE_PEER_URLS=http://127.0.0.1:2380
         export ETCD_INITIAL_CLUSTER=$name=http://127.0.0.1:2380
     fi
+    : >"$LOGS/$name.log"
     "$HOLDFAST" "$@" >"$LOGS/$name.log" 2>&1 &
     echo $! >"$LOGS/$name.pid"
     until grep -q 'ready to serve client requests' "$LOGS/$name.log"; do
