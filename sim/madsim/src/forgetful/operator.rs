@@ -101,9 +101,10 @@ impl Operator<'_> {
             self.say(format_args!("has started h{host} with {:?}", unit.flags()));
             unit.config(self.world, host)
         };
-        let mut state = self.world.hosts[host].state.borrow_mut();
-        (state.config, state.down_until) = (Some(config), truth());
-        drop(state);
+        {
+            let mut state = self.world.hosts[host].state.borrow_mut();
+            (state.config, state.down_until) = (Some(config), truth());
+        }
         start_if_due(self.world, &self.world.hosts[host]);
         sleep(STEP / 100).await;
     }

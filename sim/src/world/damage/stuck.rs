@@ -109,6 +109,7 @@ fn a_member_that_is_alone_again_waits_for_no_peer() {
         let mut config = SeedConfig { archives: false, ..quiet(7, 1, 1) };
         (config.limits.checkpoint_entries, config.limits.checkpoint_bytes) = (1 << 20, 1 << 30);
         (config.limits.apply_slice_keys, config.limits.apply_slice_bytes) = (4096, 1 << 20);
+        config.limits.ageing_period = PATIENCE;
         let mut scenario = Scenario::with_damage(config);
         scenario.know_births(0..1).expect("it starts");
         if is_forced {
