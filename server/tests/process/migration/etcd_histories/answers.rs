@@ -12,8 +12,8 @@ pub const KEYS: [&str; 5] = ["a", "a1", "b", "b1", "c"];
 pub const RANGES: [(&str, &str); 6] =
     [("a", ""), ("a", "b"), ("a", "b"), ("a", "c"), ("b", "c"), ("b1", "\0")];
 
-/// Keys at all revisions, leases, users and their rights, each under a name.
-pub fn all(root: &Gateway) -> Value {
+/// Keys at all revisions up to `last`, leases, users and their rights, each under a name.
+pub fn all(root: &Gateway, last: u64) -> Value {
     let ask = |path: &str, request: Value| {
         root.call(path, request).unwrap_or_else(|error| panic!("{path}: {error}"))
     };
@@ -21,7 +21,7 @@ pub fn all(root: &Gateway) -> Value {
     let everything = |at: u64| json!({ "key": "AA==", "range_end": "AA==", "revision": at });
     let newest = number(&ask("kv/range", everything(0))["header"]["revision"]);
     found.insert("revision".into(), json!(newest));
-    for revision in 1..=newest {
+    for revision in 1..=newest.min(last) {
         let keys = root.call("kv/range", everything(revision)).map(|range| range["kvs"].clone());
         found.insert(format!("keys at revision {revision}"), keys.unwrap_or_else(Value::from));
     }

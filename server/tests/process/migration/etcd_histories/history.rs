@@ -198,7 +198,7 @@ impl History {
         }
         self.cluster.persist_commit_index();
         let root = self.cluster.root(at);
-        let (answers, members) = (answers::all(&root), answers::members(&root));
+        let (answers, members) = (answers::all(&root, u64::MAX), answers::members(&root));
         let v2_keys = if self.cluster.has_v2 { answers::v2_keys(&root) } else { 0 };
         let (count, revision) = (members.len(), &answers["revision"]);
         println!("  etcd serves revision {revision}, {count} members, {v2_keys} v2 keys");
