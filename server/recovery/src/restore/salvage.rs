@@ -116,8 +116,8 @@ pub fn salvage_member(path: &Path, output: &Path, accepted: Accepted) -> Result<
     let (salvaged, tables) = Salvaged::select(state, replayed, accepted.doubtful_keys)?;
     if salvaged.may_have_lost_auth && !accepted.no_auth {
         return Err(format!(
-            "no snapshot was written: the settings of authentication are damaged in {}, so anybody could read \
-             a cluster that is restored from it. Salvage another member, or repeat this command with \
+            "no snapshot was written: the lost data of {} may have turned authentication on, and anybody \
+             could read a cluster that is restored without them. Salvage another member, or repeat this command with \
              --without-auth. If you use authentication, keep clients away from the restored cluster until you \
              have added its users and run `auth enable`",
             path.display()
@@ -179,11 +179,9 @@ impl Salvaged {
         tables.leases.extend(leases.iter().map(invent));
         // Turn authentication off if the root user is lost, or nobody could manage the cluster.
         let has_root = tables.users.iter().any(|user| user.name == ROOT.as_bytes());
-        // A lost entry can have enabled it only for a root user, who is known or has left traces.
+        // Lost entries may have added that user and enabled it, and nothing else shows that.
         let has_lost_entries = !replayed.lost.is_empty() || replayed.lost_after.is_some();
-        let may_have_had_auth = tables.auth_enabled
-            || !state.has_tables
-            || has_lost_entries && (has_root || replayed.has_met_user);
+        let may_have_had_auth = tables.auth_enabled || !state.has_tables || has_lost_entries;
         tables.auth_enabled &= has_root;
         let salvaged = Salvaged {
             state,

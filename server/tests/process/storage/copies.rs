@@ -141,7 +141,8 @@ async fn a_backup_starts_among_later_files_and_keeps_them() {
         let said = server.says("leftover.").await;
         let aside = member.join(&said[said.find("leftover.").expect("it is named")..][..17]);
         let output = text(&server.layout.dir.join("later.db"));
-        has_all(&run("util", &["salvage", &text(&aside), "--output", &output]).1, &["40 keys"]);
+        let salvage = ["salvage", &text(&aside), "--output", &output, "--without-auth"];
+        has_all(&run("util", &salvage).1, &["40 keys"]);
     }
 }
 

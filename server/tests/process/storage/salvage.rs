@@ -381,12 +381,12 @@ async fn a_damaged_log_costs_its_lost_entries() {
     assert!(witness.is((2, 0), &["wal/end at offset 0"], &["nothing is lost"]).is_empty());
 
     let victim = Damage::Bit(lone.value(".seg", "second-019"));
-    let entry = lone.examine(std::slice::from_ref(&victim), &[]);
+    let entry = lone.examine(std::slice::from_ref(&victim), &["--without-auth"]);
     let lost = entry.is((3, 3), &[".seg at offset ", "a start is refused"], &["lost log entries "]);
     assert_eq!(*lost, ["log-000", "second-019"].map(String::from).into());
 
     let segments: Vec<_> = lone.files(".seg").into_iter().map(Damage::Deleted).collect();
-    let gone = lone.examine(&segments, &[]);
+    let gone = lone.examine(&segments, &["--without-auth"]);
     assert_eq!((gone.check.0, gone.salvage.0), (3, 3));
     has_all(&gone.check.1, &["the end of the log is missing", "a start is refused"]);
     has_all(&gone.salvage.1, &["revision 89,", "lost all log entries after ", "not listed"]);
@@ -408,26 +408,23 @@ async fn a_damaged_log_costs_its_lost_entries() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn no_snapshot_is_written_that_may_have_lost_its_authentication() {
     let mut lone = Lone::with_history("salvage-auth").await;
-    lone.server.restart().await;
-    for line in [&["user", "add", "root:pw"][..], &["user", "grant-role", "root", "root"]] {
-        ctl(&lone.server, line);
-    }
-    lone.checkpoint().await;
-    ctl(&lone.server, &["auth", "enable"]);
-    lone.kill().await;
-    let (dir, output) = (lone.data_dir(), lone.server.layout.dir.join("salvaged.db"));
-    // The first damage loses the entry that has enabled it, and the second loses the user root.
-    for ending in [".seg", ".pages"] {
+    let is_refused_without = |lone: &Lone, ending: &str| {
+        let (dir, output) = (lone.data_dir(), lone.server.layout.dir.join("salvaged.db"));
         let files = lone.files(ending).into_iter();
         let saved: Vec<_> =
             files.map(|file| (Damage::Deleted(file.clone()).inflict(), file)).collect();
         let (code, said) = run_util(&["salvage", &dir, "-o", &text(&output)]);
-        assert!(
-            code == 1 && said.contains("--without-auth") && !output.exists(),
-            "{ending}: {said}"
-        );
+        assert!(code == 1 && said.contains("--without-auth") && !output.exists(), "{said}");
         saved.into_iter().for_each(|(bytes, file)| fs::write(file, bytes).expect("is undone"));
-    }
+    };
+    is_refused_without(&lone, ".pages");
+    lone.server.restart().await;
+    ctl(&lone.server, &["user", "add", "root:pw"]);
+    ctl(&lone.server, &["user", "grant-role", "root", "root"]);
+    ctl(&lone.server, &["auth", "enable"]);
+    lone.kill().await;
+    // Only the log knows of the user root.
+    is_refused_without(&lone, ".seg");
     assert!(lone.examine(&[], &[]).is((0, 0), &[], &["nothing is lost"]).is_empty());
 }
 

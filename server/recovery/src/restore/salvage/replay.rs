@@ -49,8 +49,6 @@ pub(super) struct Replayed {
     pub lost_after: Option<(Index, Revision)>,
     /// The last revision whose number is certain. `None` if no revision follows it.
     pub renumbered_after: Option<Revision>,
-    /// Whether a readable command has a user, which shows that authentication was on.
-    pub has_met_user: bool,
 }
 
 /// Applies the log.
@@ -108,7 +106,6 @@ impl Replay<'_> {
     }
 
     fn apply(&mut self, at: Position, command: &Command) {
-        self.out.has_met_user |= !command.identity.user.is_empty();
         let access = Access::of(&command.op);
         let is_on_keys = matches!(command.op, Op::Put(_) | Op::DeleteRange(_) | Op::Txn(_));
         if is_on_keys && access.written.is_empty() {
