@@ -173,15 +173,17 @@ impl Catalog {
     /// mean by `target` (law 2). A rival that ends before a wanted time counts, because it may be
     /// the cluster that has failed.
     pub fn rivals(&self, timeline: Timeline, target: Target) -> Vec<Timeline> {
-        let Some(own) = self.inventory(timeline).and_then(period) else { return Vec::new() };
-        let is_rival = |other: &Inventory| {
+        let Some(own) = self.period(timeline) else { return Vec::new() };
+        let is_rival = |one: Timeline, other: &Inventory| {
             let may_be_meant = match target {
                 Target::Revision(_) => other.spans(target),
                 Target::Newest | Target::Time(_) => other.has_begun(target),
             };
-            may_be_meant && period(other).is_some_and(|it| it.start < own.end && own.start < it.end)
+            may_be_meant
+                && self.period(one).is_some_and(|it| it.start < own.end && own.start < it.end)
         };
-        let rivals = self.timelines().filter(|(one, other)| *one != timeline && is_rival(other));
+        let rivals =
+            self.timelines().filter(|(one, other)| *one != timeline && is_rival(*one, other));
         rivals.map(|(rival, _)| rival).collect()
     }
 
@@ -192,10 +194,16 @@ impl Catalog {
             matches!(Marker::decode(birth), Some(Marker::Restored(_)))
                 && !self.owners.contains(&Owner { timeline: earlier, birth })
         });
-        let period_of = |timeline| self.inventory(timeline).and_then(period);
-        let Some((later, before)) = period_of(own).zip(period_of(earlier)) else { return false };
-        let begun = self.begun.get(&own).map_or(later.start, |begun| later.start.min(*begun));
-        earlier < own && is_restored && before.end <= begun
+        let Some((later, before)) = self.period(own).zip(self.period(earlier)) else {
+            return false;
+        };
+        earlier < own && is_restored && before.end <= later.start
+    }
+
+    /// When the cluster of a timeline ran, also if its first objects have expired.
+    fn period(&self, timeline: Timeline) -> Option<Range<Time>> {
+        let Range { start, end } = period(self.inventory(timeline)?)?;
+        Some(self.begun.get(&timeline).map_or(start, |begun| start.min(*begun))..end)
     }
 
     /// The timeline that was written last.
@@ -380,6 +388,11 @@ mod tests {
         assert_eq!([time(1, 30), time(2, 50), time(2, 100)], [0, 1, 1]);
         let revision = |timeline, revision| of(timeline, Target::Revision(Revision(revision)));
         assert_eq!([revision(1, 700), revision(2, 850), revision(2, 1_000)], [0, 1, 0]);
+
+        let both = [objects(1, 50, (1, 900), (10, 90)), objects(2, 2, (800, 2_000), (95, 120))];
+        let begun = [(Timeline(2), Time(40))].into();
+        let expired = Catalog::new(Listing { objects: both.concat(), begun, ..Listing::default() });
+        assert_eq!(expired.rivals(Timeline(2), Target::Newest), [Timeline(1)]);
     }
 
     #[test]
