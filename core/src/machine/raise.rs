@@ -22,7 +22,8 @@
 //!  3. Otherwise the clock proves nothing, and the history begins 10^9 above the known revisions.
 //!  4. Uncommitted entries stay, because they may be acknowledged. But another leader may have given
 //!     their revisions to other writes. These *doubtful* revisions count as skipped, too. The raise puts
-//!     their keys again, so that no compare matches a revision of the other leader.
+//!     their keys again, so that no compare of a modification revision matches a write of the other
+//!     leader. A key keeps its creation revision, because that orders the holders of a lock.
 //!
 //! Price: the figure needs more than 32 bits. It has at most 14 digits until the year 2057. A key that
 //! is put again gets another version, although its write may have been committed.
@@ -73,9 +74,12 @@ pub fn owed(view: &dyn View) -> Option<Raise> {
     Some(Raise { only_at: Some(view.mark().revision), archived, doubtful, unix_ms: 0 })
 }
 
-/// Whether etcd's `--bump-revision` has made the newest revision of a state.
+/// Whether etcd's `--bump-revision` has made the newest revision of a state. A snapshot has the same
+/// record for the first revision after a raise.
 pub fn is_bumped(view: &dyn View) -> bool {
-    bump::records(view).any(|record| record.at.main == view.mark().revision)
+    let newest = view.mark().revision;
+    bump::records(view).any(|record| record.at.main == newest)
+        && !Skipped::load(view).is_first(newest)
 }
 
 /// The most revisions that the uncommitted end of a member's log can make, if other members may have
