@@ -92,7 +92,7 @@ pub(super) fn way_back(layout: &Layout, wal_dir: Option<&Path>) -> String {
     };
     format!(
         "To go back to etcd without the writes since the import, stop Holdfast and run: {0}mv \
-         {1}/{DATABASE} {1}/holdfast-outdated && mv {2}/* {1}/snap",
+         {1}/{DATABASE} $(mktemp -d {1}/holdfast-outdated.XXXXXX) && mv {2}/* {1}/snap",
         log.zip(logs.last()).map(moving).unwrap_or_default(),
         member.display(),
         snap.display()

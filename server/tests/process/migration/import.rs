@@ -198,7 +198,7 @@ async fn the_logged_command_puts_the_files_of_etcd_back() {
             server.layout.flags = vec![format!("--wal-dir={}", wal_dir.display())];
             log = wal_dir.join(log.file_name().expect("has a name"));
         }
-        for _ in 0..2 {
+        for _ in 0..3 {
             start(&mut server).await;
             assert_eq!(ctl(&server, ROOT, &["get", "new"]), "");
             assert_eq!(ctl(&server, ROOT, &["put", "new", "1"]), "OK\n");
