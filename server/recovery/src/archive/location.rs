@@ -171,6 +171,16 @@ pub struct Folder {
 }
 
 impl Folder {
+    /// Whether any cluster at this URL encrypts its archive.
+    pub(super) async fn is_url_encrypted(&self) -> Result<bool, String> {
+        for (_, folder) in self.place.clusters().await? {
+            if folder.survey(None).await?.is_encrypted() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Lists all objects, or only one timeline's log objects that end after an index (`after`).
     pub async fn list(&self, after: Option<(Timeline, Index)>) -> Result<Contents, String> {
         let store = &self.place.store;

@@ -251,7 +251,12 @@ impl Work {
         let contents = self.reported(Topic::Listings, self.folder.survey(scope).await)?;
         // Only a listing of all timelines can show that nothing is encrypted.
         if self.keys.is_none() && (scope.is_none() || contents.is_encrypted()) {
-            self.lacks_keys.store(contents.is_encrypted(), Ordering::Relaxed);
+            // A restore with other initial flags gives the same data a new cluster id.
+            let is_encrypted = match contents.found.is_empty() {
+                true => self.reported(Topic::Listings, self.folder.is_url_encrypted().await)?,
+                false => contents.is_encrypted(),
+            };
+            self.lacks_keys.store(is_encrypted, Ordering::Relaxed);
         }
         match self.check_keys() {
             Ok(()) => Ok(contents.listing()),

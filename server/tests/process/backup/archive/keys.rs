@@ -51,6 +51,13 @@ async fn a_member_without_keys_leaves_an_encrypted_archive_alone() {
     server.restart().await;
     place.awaits(3);
     has_all(&place.list(), &["revisions 1 to 3, "]);
+
+    server.stop().await;
+    let mut restored = Server::prepare("archive-new-id", &["--archive-url", &place.url]);
+    let [from, to] = [&server, &restored].map(|it| it.layout.data_dir(0).display().to_string());
+    util(&["snapshot", "restore", &from, "--data-dir", &to, "--initial-cluster-token=new"]);
+    restored.restart().await;
+    await_status(&restored, |status| status.contains("start it with --archive-keys"));
 }
 
 #[tokio::test]
