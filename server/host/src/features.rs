@@ -59,8 +59,11 @@ pub mod archive {
         Err(super::missing("archive"))
     }
 
-    pub async fn probe(flags: &ArchiveFlags, cluster: ClusterId) -> Result<Vec<Catalog>, String> {
-        Ok(vec![survey(&flags.url, cluster).await?])
+    pub async fn probe(
+        flags: &ArchiveFlags,
+        cluster: ClusterId,
+    ) -> Result<Vec<(ClusterId, Catalog)>, String> {
+        Ok(vec![(cluster, survey(&flags.url, cluster).await?)])
     }
 
     pub async fn survey(url: &str, cluster: ClusterId) -> Result<Catalog, String> {

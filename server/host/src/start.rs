@@ -273,6 +273,7 @@ impl<M: Machine> Opened<M> {
     ) -> Result<Opened<M>, Failure> {
         // Refuses too low a limit of open files before anything is written.
         Shares::current().clients(config)?;
+        forced::refuse_split_of_etcd(machine, config, runtime).await?;
         let directory = machine.open_directory(config)?;
         let is_new = loss.is_some() || !Engine::exists(directory.disk())?;
         let search = Self::identify(machine, runtime, config, &directory, loss.as_ref());
@@ -282,8 +283,11 @@ impl<M: Machine> Opened<M> {
             let asking = forced::is_forced(config, directory.disk(), &network);
             let is_forced = while_unchanged(config, &directory, runtime, asking).await?;
             if is_forced {
-                let check = forced::refuse_loss(machine, config, directory.disk());
+                let check = forced::refuse_loss(machine, config, &directory);
                 while_unchanged(config, &directory, runtime, check).await?;
+            }
+            if config.archive.is_some() {
+                directory.mark_archived();
             }
             return Ok(Opened { directory, is_new, is_forced, tls, identity });
         }

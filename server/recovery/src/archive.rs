@@ -68,7 +68,10 @@ pub fn check_settings(flags: &ArchiveFlags) -> Result<(), String> {
 ///
 /// # Errors
 /// The archive cannot be written or listed, or it needs keys.
-pub async fn probe(flags: &ArchiveFlags, cluster: ClusterId) -> Result<Vec<Catalog>, String> {
+pub async fn probe(
+    flags: &ArchiveFlags,
+    cluster: ClusterId,
+) -> Result<Vec<(ClusterId, Catalog)>, String> {
     let place = open_for_writing(&flags.url)?;
     place.test_write().await?;
     let mut catalogs = Vec::new();
@@ -77,7 +80,7 @@ pub async fn probe(flags: &ArchiveFlags, cluster: ClusterId) -> Result<Vec<Catal
         if id == cluster && flags.keys.is_none() && contents.is_encrypted() {
             return Err(uploader::NO_KEYS.to_owned());
         }
-        catalogs.push(Catalog::new(contents.listing()));
+        catalogs.push((id, Catalog::new(contents.listing())));
     }
     Ok(catalogs)
 }

@@ -219,6 +219,21 @@ impl DataDir {
         }
     }
 
+    /// The file which shows that the member has run with an archive, if it has.
+    #[doc(hidden)]
+    pub fn archive_mark(&self) -> Option<PathBuf> {
+        Some(self.layout.member.join(ARCHIVED)).filter(|mark| mark.exists())
+    }
+
+    /// Writes that file, for a forced start that leaves `--archive-url` out.
+    #[doc(hidden)]
+    pub fn mark_archived(&self) -> io::Result<()> {
+        match self.archive_mark() {
+            Some(_) => Ok(()),
+            None => write_file(&self.layout.member.join(ARCHIVED), b""),
+        }
+    }
+
     /// Marks `member` as the target of a restore. No member starts there until a restore succeeds.
     pub(crate) fn mark_restore(&self) -> Result<(), Cause> {
         let mark = self.layout.member.join(layout::RESTORED);
@@ -466,6 +481,8 @@ pub(crate) fn refuse_disowned(folder: &Path) -> Result<(), Cause> {
 
 /// The file that [`DataDir::mark_unusable`] writes.
 const DISOWNED: &str = "disowned";
+
+const ARCHIVED: &str = "archived";
 
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
 

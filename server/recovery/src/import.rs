@@ -118,9 +118,7 @@ struct Made {
 }
 
 fn make(config: &Config, disk: &Arc<FileDisk>, etcd: &EtcdDir) -> Result<Made, String> {
-    let whose = etcd.log.metadata();
-    let identity =
-        EngineIdentity { cluster: ClusterId(whose.cluster), member: MemberId(whose.member) };
+    let identity = identity_of(etcd);
     let (index, term) = etcd.log.last();
     let term = term.max(etcd.log.hard_state().term).max(1);
     let at = Position { index: Index(index), term: Term(term) };
@@ -163,7 +161,15 @@ fn may_change_members(etcd: &EtcdDir) -> bool {
     etcd.log.entries().flatten().any(|entry| entry.kind == CHANGE)
 }
 
-fn members_of(etcd: &EtcdDir) -> Vec<Member> {
+#[doc(hidden)]
+pub fn identity_of(etcd: &EtcdDir) -> EngineIdentity {
+    let whose = etcd.log.metadata();
+    EngineIdentity { cluster: ClusterId(whose.cluster), member: MemberId(whose.member) }
+}
+
+/// The members in etcd's database.
+#[doc(hidden)]
+pub fn members_of(etcd: &EtcdDir) -> Vec<Member> {
     let members = etcd.state.members.iter().map(|member| Member {
         id: MemberId(member.id),
         name: member.name.clone(),

@@ -67,8 +67,8 @@ pub trait SimHost: Copy + Send + 'static {
     ///
     /// # Errors
     /// An archive cannot be read.
-    fn probe_archive(self, cluster: ClusterId) -> Result<Vec<Catalog>, String> {
-        Ok(vec![self.list_archive(cluster)?])
+    fn probe_archive(self, cluster: ClusterId) -> Result<Vec<(ClusterId, Catalog)>, String> {
+        Ok(vec![(cluster, self.list_archive(cluster)?)])
     }
 
     /// Starts the member. The host must replace the random numbers of `config` by its own.

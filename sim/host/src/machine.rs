@@ -76,7 +76,7 @@ impl<H: SimHost> Machine for SimMachine<H> {
         self,
         _: &ArchiveFlags,
         cluster: ClusterId,
-    ) -> Result<Vec<Catalog>, String> {
+    ) -> Result<Vec<(ClusterId, Catalog)>, String> {
         self.0.probe_archive(cluster)
     }
 

@@ -13,6 +13,7 @@
 //! timeline 2. The next empty start needs the value 2.
 
 use holdfast_archive::catalog::Catalog;
+use holdfast_core::id::ClusterId;
 use holdfast_core::store::{Fault, FaultKind};
 use holdfast_net::runtime::Runtime;
 use holdfast_recovery::archive_folder::restore_command;
@@ -56,24 +57,33 @@ pub(super) async fn check_founding(
 }
 
 /// Says what to do if the archives have data that the operator has not given up.
-fn earlier_data(config: &Config, flags: &ArchiveFlags, catalogs: &[Catalog]) -> Option<String> {
-    let newest = catalogs.iter().filter_map(|catalog| catalog.newest()?.1.last());
-    let newest = newest.max_by_key(|end| end.time)?;
+fn earlier_data(
+    config: &Config,
+    flags: &ArchiveFlags,
+    catalogs: &[(ClusterId, Catalog)],
+) -> Option<String> {
+    let newest =
+        catalogs.iter().filter_map(|(id, catalog)| Some((*id, catalog.newest()?.1.last()?)));
+    let (cluster, newest) = newest.max_by_key(|(_, end)| end.time)?;
+    let mut command = restore_command(config, flags, cluster);
+    // Several members must restore the same revision.
+    if config.initial_cluster.len() > 1 {
+        command += &format!(" --to-revision {}", newest.revision.0);
+    }
     // Each founding adds a timeline with a higher number, so this sum never repeats (law 4).
-    let highest = catalogs.iter().filter_map(|catalog| {
+    let highest = catalogs.iter().filter_map(|(_, catalog)| {
         catalog.timelines().rfind(|(_, inventory)| inventory.last().is_some())
     });
     let code: u64 = highest.map(|(timeline, _)| u64::from(timeline.0)).sum();
     (flags.accepted_empty != code).then(|| {
         format!(
             "this member has no data, but the archive has revision {} of {}. If the data still \
-             exists, mount {}, or start the members that have it. Otherwise restore it: `{}`. To \
+             exists, mount {}, or start the members that have it. Otherwise restore it: `{command}`. To \
              found an empty cluster, give it another --archive-url, or start its members with \
              --archive-accept-empty={code}",
             newest.revision.0,
             newest.time,
             config.data_dir.display(),
-            restore_command(config, flags),
         )
     })
 }

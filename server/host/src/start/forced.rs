@@ -6,12 +6,12 @@
 //! Worked example: the flag has stayed in a's unit, and a restarts. b answers at once, so a starts
 //! as an ordinary member. Had b and c been silent for five seconds, a would have removed them.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use holdfast_core::api::membership::PeerUrl;
+use holdfast_core::api::membership::{Membership, PeerUrl};
 use holdfast_core::api::response::Member;
 use holdfast_core::fencing::forcing::RollCall;
 use holdfast_core::fencing::standing::{Introduction, Standing};
@@ -24,12 +24,13 @@ use holdfast_net::peer::{Link, LinkEvent, LinkOptions, LocalPeer, Role};
 use holdfast_net::runtime::Runtime;
 use holdfast_settings::config::{Config, are_same_places};
 use holdfast_storage::disk::Disk;
-use holdfast_storage::engine::Engine;
+use holdfast_storage::engine::{Engine, EngineIdentity};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tracing::{info, warn};
 
 use super::connection::{PeerNetwork, receive};
 use super::join::takeover::listed;
+use super::machine::Machine;
 pub(super) use archived_writes::refuse_loss;
 
 mod archived_writes;
@@ -43,7 +44,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Whether this start removes the other members.
 ///
 /// # Errors
-/// The data directory is a copy of a member whose cluster works.
+/// The data directory is a copy of a member whose cluster works, or a running peer was forced before.
 pub(super) async fn is_forced(
     config: &Config,
     disk: &dyn Disk,
@@ -53,22 +54,26 @@ pub(super) async fn is_forced(
         return Ok(false);
     }
     let known = KnownMembers::read(disk)?;
-    let Some(peers) = Asking::new(&known, network)?.majority(config).await else { return Ok(true) };
-    let peers = peers.into_iter().map(|peer| Hex::from(peer).to_string());
-    let peers = peers.collect::<Vec<_>>().join(", ");
+    let asking = Asking::new(&known, network)?;
+    let majority = asking.majority(config).await;
+    let Some(peers) = majority.map(names) else {
+        return asking.forced_peer.get().map_or(Ok(true), |peer| {
+            let cause = format!(
+                "member {} runs, and has gone on without this member. To join its cluster, move the \
+                 folder `member` aside, run `holdfast ctl member add` there, and start with the printed \
+                 flags. To go on from this member instead, stop the other members first",
+                Hex::from(peer)
+            );
+            Err(refusal(config, cause))
+        });
+    };
     if known.latest.members.get(&known.identity.member).is_some_and(|own| !has_place(own, config)) {
         let cause = format!(
             "its cluster still works (members {peers} answer), and knows this member by other peer URLs. \
              To rejoin, leave the flag out. To make a separate cluster from these files, run `holdfast util \
              snapshot restore DIR --data-dir NEW_DIR`"
         );
-        let place = config.data_dir.display().to_string();
-        return Err(Fault::of(
-            FaultKind::Setting,
-            "cannot start with --force-new-cluster",
-            place,
-            cause,
-        ));
+        return Err(refusal(config, cause));
     }
     warn!(
         peers,
@@ -76,6 +81,57 @@ pub(super) async fn is_forced(
          remove the flag. If you do want a new cluster, stop the other members first"
     );
     Ok(false)
+}
+
+/// Checks a forced start on the files of etcd. Their import would remove the other members.
+///
+/// # Errors
+/// This member and the peers that answer can elect a leader.
+pub(super) async fn refuse_split_of_etcd<M: Machine>(
+    machine: M,
+    config: &Config,
+    runtime: &M::Runtime,
+) -> Result<(), Fault> {
+    let found = config.force_new_cluster.then(|| machine.etcd_to_import(config)).flatten();
+    let Some((own, members)) = found else { return Ok(()) };
+    let network = PeerNetwork { runtime, tls: &machine.open_tls(config)? };
+    let known = Membership::decode(members.clone(), BTreeSet::new());
+    let roll_call = RefCell::new(RollCall::new(own.member, 0, known));
+    let ask = async |peer: &Member| {
+        for url in &peer.peer_urls {
+            if let Some(voters) = voters_of_etcd(url, own, &network).await {
+                roll_call.borrow_mut().hear_etcd(peer.id, voters);
+            }
+        }
+    };
+    let peers = members.iter().filter(|member| member.id != own.member && !member.is_learner);
+    network.within(PATIENCE, join_all(peers.map(ask))).await;
+    let Some(peers) = roll_call.into_inner().majority().map(names) else { return Ok(()) };
+    let cause = format!(
+        "the cluster of this etcd still works (members {peers} answer). Start etcd here again, and \
+         move with `holdfast ctl takeover next`. If you do want a new cluster, stop the other members first"
+    );
+    Err(refusal(config, cause))
+}
+
+/// The voters that a peer lists over etcd's protocol, if it lists the member `own`.
+async fn voters_of_etcd(
+    url: &str,
+    own: EngineIdentity,
+    network: &PeerNetwork<'_, impl Runtime>,
+) -> Option<Vec<MemberId>> {
+    let list = listed(url, network).await.filter(|list| list.cluster == own.cluster)?;
+    let voters = list.members.iter().filter(|member| !member.is_learner).map(|voter| voter.id);
+    list.members.iter().any(|member| member.id == own.member).then(|| voters.collect())
+}
+
+fn names(peers: BTreeSet<MemberId>) -> String {
+    Vec::from_iter(peers.into_iter().map(|peer| Hex::from(peer).to_string())).join(", ")
+}
+
+fn refusal(config: &Config, cause: String) -> Fault {
+    let place = config.data_dir.display().to_string();
+    Fault::of(FaultKind::Setting, "cannot start with --force-new-cluster", place, cause)
 }
 
 /// Whether the cluster expects its member `own` at one of the peer URLs of this process.
@@ -93,6 +149,8 @@ struct Asking<'a, R> {
     local: LocalPeer,
     standing: Standing,
     roll_call: RefCell<RollCall>,
+    /// A peer that was forced before, and runs.
+    forced_peer: Cell<Option<MemberId>>,
 }
 
 impl<'a, R: Runtime> Asking<'a, R> {
@@ -108,6 +166,7 @@ impl<'a, R: Runtime> Asking<'a, R> {
             local: LocalPeer { cluster, member, hello, urls: Vec::new() },
             standing: roll_call.standing(&known.saved),
             roll_call: RefCell::new(roll_call),
+            forced_peer: Cell::default(),
         })
     }
 
@@ -146,15 +205,21 @@ impl<'a, R: Runtime> Asking<'a, R> {
             if let Ok(stream) = self.network.dial(url.url(), PATIENCE).await
                 && self.greet(stream, Role::Dialer, Some(peer)).await.is_none()
                 && self.known.is_mixed
-                && let Some(list) = listed(url.url(), self.network).await
-                && list.cluster == self.local.cluster
-                && list.members.iter().any(|member| member.id == self.local.member)
+                && let Some(voters) =
+                    voters_of_etcd(url.url(), self.known.identity, self.network).await
             {
-                let voters = list.members.iter().filter(|member| !member.is_learner);
-                self.roll_call.borrow_mut().hear_etcd(peer, voters.map(|voter| voter.id).collect());
+                self.roll_call.borrow_mut().hear_etcd(peer, voters);
             }
             self.network.runtime.sleep(PAUSE).await;
         }
+    }
+
+    /// Whether a peer was forced with the data directory that this member knows it by.
+    fn has_gone_on_alone(&self, intro: &Introduction) -> bool {
+        let (known, Some(standing)) = (&self.known.latest, &intro.standing) else { return false };
+        known.births.get(&intro.peer) == Some(&intro.birth)
+            && standing.history.is_some_and(|other| other.forced != known.history().forced)
+            && standing.members.iter().all(|listed| listed.id != self.local.member)
     }
 
     /// Exchanges handshakes. `None` if the other end is no member of Holdfast in this cluster.
@@ -176,7 +241,11 @@ impl<'a, R: Runtime> Asking<'a, R> {
             return None;
         };
         let standing = link.peer_standing().cloned();
-        self.roll_call.borrow_mut().hear(&Introduction { peer, birth: hello.birth, standing });
+        let intro = Introduction { peer, birth: hello.birth, standing };
+        self.roll_call.borrow_mut().hear(&intro);
+        if self.has_gone_on_alone(&intro) {
+            self.forced_peer.set(Some(peer));
+        }
         stream.write_all(&link.take_output()).await.ok()?;
         stream.flush().await.ok()
     }

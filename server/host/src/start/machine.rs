@@ -6,12 +6,14 @@
 //! identity. Then [`Machine::serve`] runs the member until it ends.
 
 use std::io;
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use holdfast_archive::catalog::Catalog;
+use holdfast_core::api::response::Member;
 use holdfast_core::id::ClusterId;
 use holdfast_core::store::{Cause, Fault, FaultKind};
 use holdfast_member::config::MemberConfig;
@@ -27,7 +29,7 @@ use holdfast_recovery::datadir::{DataDir, log, mark_unusable};
 use holdfast_recovery::{archive_folder, import};
 use holdfast_settings::config::{ArchiveFlags, Config, HttpFlags, TracingFlags};
 use holdfast_storage::disk::{Disk, FileDisk, FileOptions};
-use holdfast_storage::engine::Engine;
+use holdfast_storage::engine::{Engine, EngineIdentity};
 use holdfast_storage::seccomp;
 use holdfast_storage::wal::WalOptions;
 use holdfast_tls::MemberTls;
@@ -67,6 +69,11 @@ pub trait Machine: Copy + Send + 'static {
         Ok(())
     }
 
+    /// The ids and the members in the files of etcd that the next opening imports. It may block.
+    fn etcd_to_import(self, _config: &Config) -> Option<(EngineIdentity, Vec<Member>)> {
+        None
+    }
+
     /// Opens and locks the data directory. It may block.
     fn open_directory(self, config: &Config) -> Result<Self::Directory, Failure>;
 
@@ -97,8 +104,8 @@ pub trait Machine: Copy + Send + 'static {
         self,
         flags: &ArchiveFlags,
         cluster: ClusterId,
-    ) -> Result<Vec<Catalog>, String> {
-        Ok(vec![self.list_archive(flags, cluster).await?])
+    ) -> Result<Vec<(ClusterId, Catalog)>, String> {
+        Ok(vec![(cluster, self.list_archive(flags, cluster).await?)])
     }
 
     /// Runs the member until an order or a fault ends it. All its tasks have ended afterwards.
@@ -121,6 +128,14 @@ pub trait Directory: Send + 'static {
     fn change(&self) -> Option<String> {
         self.disk().misplacement()
     }
+
+    /// The file which shows that the member has run with an archive, if it has.
+    fn archive_mark(&self) -> Option<PathBuf> {
+        None
+    }
+
+    /// Writes that file.
+    fn mark_archived(&self) {}
 
     /// Closes the directory. It is empty when it is next opened.
     fn give_up_files(self) -> Result<(), Fault>;
@@ -174,6 +189,12 @@ impl Machine for RealMachine {
         self.apart(config, control, wait).await.map(drop)
     }
 
+    fn etcd_to_import(self, config: &Config) -> Option<(EngineIdentity, Vec<Member>)> {
+        // The opening reports an error.
+        let etcd = import::pending(config).ok()??;
+        Some((import::identity_of(&etcd), import::members_of(&etcd)))
+    }
+
     fn open_directory(self, config: &Config) -> Result<RealDirectory, Failure> {
         let patience = if self.0.owns_process { Duration::MAX } else { LOCK_PATIENCE };
         RealDirectory::open(config, patience)
@@ -195,7 +216,7 @@ impl Machine for RealMachine {
         self,
         flags: &ArchiveFlags,
         cluster: ClusterId,
-    ) -> Result<Vec<Catalog>, String> {
+    ) -> Result<Vec<(ClusterId, Catalog)>, String> {
         archive::probe(flags, cluster).await
     }
 
@@ -348,6 +369,17 @@ impl Directory for RealDirectory {
         let is_filled = || !self.had_state && Engine::exists(&*self.disk).unwrap_or(false);
         let filled = || format!("the data of a member has appeared in {}", self.folders.place());
         self.disk.misplacement().or_else(|| is_filled().then(filled))
+    }
+
+    fn archive_mark(&self) -> Option<PathBuf> {
+        self.folders.archive_mark()
+    }
+
+    fn mark_archived(&self) {
+        // A member with a full disk must still start.
+        if let Err(error) = self.folders.mark_archived() {
+            warn!(%error, "cannot record in the data directory that the member has an archive");
+        }
     }
 
     fn give_up_files(self) -> Result<(), Fault> {

@@ -22,11 +22,11 @@ use super::layout::{
 use super::link::{self, OWNER};
 use super::log::{ID, MARK, are_same, id_in};
 use super::steps::{self, Step};
-use super::{DISOWNED, lock};
+use super::{ARCHIVED, DISOWNED, lock};
 
 /// What a restore makes in `member`, in the order of removal.
-const IN_MEMBER: [&str; 9] =
-    ["data", "past", "probe", "snap", "wal", ID, DISOWNED, RESTORED, "lock"];
+const IN_MEMBER: [&str; 10] =
+    ["data", "past", "probe", "snap", "wal", ID, ARCHIVED, DISOWNED, RESTORED, "lock"];
 
 /// What a restore writes into `--wal-dir` before the log, in the order of removal.
 const BEFORE_LOG: [&str; 3] = [ID, OWNER, MARK];
@@ -82,7 +82,7 @@ pub(crate) fn clear(layout: &Layout, wal_dir: Option<&Path>) -> Result<(), Cause
 /// Whether a start has made these folders, and was refused before it wrote a state or a log. Its
 /// refusal may ask for a restore. `log` has the files in `--wal-dir`.
 fn is_unused(member: &Path, log: &[PathBuf]) -> Result<bool, Cause> {
-    Ok(are_among(&names(member)?, &["lock", "snap", "wal", ID])
+    Ok(are_among(&names(member)?, &["lock", "snap", "wal", ID, DISOWNED, ARCHIVED])
         && names(&member.join(DATABASE)).is_ok_and(|files| are_among(&files, &["README"]))
         && names(&member.join("wal")).is_ok_and(|files| are_among(&files, &BEFORE_LOG))
         && are_among(log, &BEFORE_LOG))
@@ -197,6 +197,10 @@ mod tests {
             clear(&layout, Some(&log)).expect("it does nothing");
             assert!(layout.member.join(RESTORED).exists() && log.join("1.seg").exists());
             drop(running);
+            // A child process that another test is starting may still have the lock.
+            while lock(&layout.member).is_err() {
+                std::thread::yield_now();
+            }
             clear(&layout, Some(&log)).expect("the files can be removed");
             assert!(layout.is_free() && names(&log) == Ok(Vec::new()), "{log:?}");
         }

@@ -50,6 +50,7 @@ fn a_directory_that_is_marked_as_unusable_is_not_used_again() {
     let scratch = Scratch::new("disowned");
     let dir = DataDir::prepare(scratch.path()).expect("is usable");
     drop(dir.open(FileOptions::default()).expect("opens"));
+    scratch.write("member/snap/db/superblock", "state");
     dir.mark_unusable(&Fault::new("it is", "here", "no good")).expect("is ours");
     let error = dir.open(FileOptions::default()).err().expect("is refused");
     assert!(error.contains("may not be used again") && error.contains("no good"), "{error}");

@@ -67,10 +67,14 @@ impl Archived {
         };
         if !clusters.is_empty() {
             clusters.push((cluster, folder));
-            let urls = clusters
-                .iter()
-                .map(|(id, _)| format!("{}/{:016x}", url.trim_end_matches('/'), id.0));
-            let urls: Vec<String> = urls.collect();
+            let mut urls = Vec::new();
+            for (id, folder) in clusters {
+                let catalog = Catalog::new(runtime.block_on(folder.survey(None))?.listing());
+                let end = catalog.newest().and_then(|(_, inventory)| inventory.last());
+                let end =
+                    end.map_or("empty".to_owned(), |end| format!("written until {}", end.time));
+                urls.push(format!("{}/{:016x} ({end})", url.trim_end_matches('/'), id.0));
+            }
             return Err(format!(
                 "{url} has the archives of several clusters: use {}",
                 urls.join(" or ")

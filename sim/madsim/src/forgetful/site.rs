@@ -177,8 +177,8 @@ impl SimHost for Machine {
         site().bucket(cluster).survey()
     }
 
-    fn probe_archive(self, _: ClusterId) -> Result<Vec<Catalog>, String> {
-        site().buckets.borrow().values().map(Bucket::survey).collect()
+    fn probe_archive(self, _: ClusterId) -> Result<Vec<(ClusterId, Catalog)>, String> {
+        site().buckets.borrow().iter().map(|(id, bucket)| Ok((*id, bucket.survey()?))).collect()
     }
 
     async fn start_member(

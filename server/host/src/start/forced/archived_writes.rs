@@ -7,7 +7,8 @@
 //!  2. The last timeline with this member's birth (random id of the data directory) has its history.
 //!     The member's log must have the last entry of that timeline, with the same term.
 //!  3. Earlier timelines were given up before. A later timeline counts if it went on after this
-//!     member's last entry, as when the cluster was restored without this member.
+//!     member's last entry, as when the cluster was restored without this member. A timeline that was
+//!     written beside the member's own does not count: it is that of another cluster, such as a drill.
 //!  4. The value of `--archive-accept-loss` depends on the end of the log. So it holds for one forced
 //!     start, and the flag can stay in a unit.
 //!
@@ -15,7 +16,7 @@
 //! ends with 55@2. Its entry 40 is of t2, so the start is refused.
 
 use holdfast_archive::catalog::Catalog;
-use holdfast_archive::inventory::Inventory;
+use holdfast_archive::inventory::{Inventory, Target};
 use holdfast_archive::name::{Moment, Timeline};
 use holdfast_archive::time::Time;
 use holdfast_core::entry::codec;
@@ -29,7 +30,7 @@ use holdfast_storage::disk::Disk;
 use holdfast_storage::engine::{EngineIdentity, Summary};
 use holdfast_storage::wal::{LogInspection, WalIdentity};
 
-use crate::start::machine::Machine;
+use crate::start::machine::{Directory, Machine};
 
 /// How many entries before the checkpoint are searched for one with a time.
 const DATED_ENTRIES: u64 = 64;
@@ -37,13 +38,20 @@ const DATED_ENTRIES: u64 = 64;
 /// Checks a start that is about to force a new cluster.
 ///
 /// # Errors
-/// The archive has writes that the member lacks, or cannot be read.
+/// The archive has writes that the member lacks, is empty, cannot be read, or is no longer named.
 pub(in crate::start) async fn refuse_loss(
     machine: impl Machine,
     config: &Config,
-    disk: &dyn Disk,
+    directory: &impl Directory,
 ) -> Result<(), Fault> {
-    let Some(flags) = &config.archive else { return Ok(()) };
+    let Some(flags) = &config.archive else {
+        let Some(mark) = directory.archive_mark() else { return Ok(()) };
+        let cause = "this file shows that the member has run with an archive, which may have writes that \
+                     it lacks. Add --archive-url. If that archive is gone for good, remove the file";
+        let place = mark.display().to_string();
+        return Err(Fault::of(FaultKind::Setting, "cannot force a new cluster", place, cause));
+    };
+    let disk = directory.disk();
     let member = Summary::read(disk)?;
     let (survivor, cluster) = (Survivor::read(disk, &member)?, member.identity.cluster);
     let code = survivor.code();
@@ -51,6 +59,11 @@ pub(in crate::start) async fn refuse_loss(
         return Ok(());
     }
     let obstacle = match machine.list_archive(flags, cluster).await {
+        Ok(catalog) if catalog.newest().is_none() && survivor.has_served() => {
+            "the archive has nothing of this cluster. Mount its volume, or correct --archive-url: the \
+             right archive may have writes that this member lacks"
+                .to_owned()
+        }
         Ok(catalog) => match survivor.lacks(&catalog) {
             Some((timeline, end)) => format!(
                 "the archive has writes that this member lacks, up to revision {} at {}. {}",
@@ -79,9 +92,7 @@ fn how_to_restore(
     let (name, peer_urls) = (config.name.clone(), config.initial_advertise_peer.clone());
     let alone =
         Config { initial_cluster: vec![InitialMember { name, peer_urls }], ..config.clone() };
-    // The URL may have the archives of several clusters.
-    let url = format!("{}/{:016x}", flags.url.trim_end_matches('/'), cluster.0);
-    let command = restore_command(&alone, &ArchiveFlags { url, ..flags.clone() });
+    let command = restore_command(&alone, flags, cluster);
     let folders = [&config.data_dir].into_iter().chain(&config.wal_dir);
     let folders = Vec::from_iter(folders.map(|folder| folder.display().to_string())).join(" and ");
     format!(
@@ -123,19 +134,31 @@ impl Survivor {
         self.birth.wrapping_add(last.index.0) % 1_000_000_000 + 1
     }
 
+    fn has_served(&self) -> bool {
+        self.time.is_some() || self.checkpoint.index > Index(1)
+    }
+
     /// The timeline with writes that this member lacks, and its end (laws 2 and 3).
     fn lacks(&self, catalog: &Catalog) -> Option<(Timeline, Moment)> {
-        for (timeline, inventory) in catalog.timelines().rev() {
-            let owners = Vec::from_iter(catalog.owners_of(timeline));
-            // Old archives have no owners.
-            if owners.is_empty() || owners.contains(&self.birth) {
+        // Old archives have no owners.
+        let is_own = |timeline: &Timeline| {
+            let owners = Vec::from_iter(catalog.owners_of(*timeline));
+            owners.is_empty() || owners.contains(&self.birth)
+        };
+        let own = catalog.timelines().map(|(timeline, _)| timeline).rfind(is_own);
+        let rivals = own.map_or(Vec::new(), |own| catalog.rivals(own, Target::Newest));
+        let timelines = catalog.timelines().filter(|(timeline, _)| !rivals.contains(timeline));
+        for (timeline, inventory) in timelines.rev() {
+            if Some(timeline) == own {
                 let end = inventory.end().filter(|end| !self.has_writes(inventory, end));
                 return end.map(|end| (timeline, end));
             }
             let is_later = |end: &Moment| match self.time {
                 Some(time) => end.time > time,
                 // A restored member that has never served lacks only what its peers have written.
-                None => self.checkpoint.index > Index(1) || owners.contains(&self.restored),
+                None => {
+                    self.has_served() || catalog.owners_of(timeline).any(|it| it == self.restored)
+                }
             };
             if let Some(end) = inventory.end().filter(is_later) {
                 return Some((timeline, end));
@@ -225,6 +248,9 @@ mod tests {
         assert_eq!(lacked(&survivor(), &[(BIRTH, early), (BIRTH, had)]), None);
         assert_eq!(lacked(&survivor(), &[(BIRTH, had), (STRANGER, early)]), None);
         assert_eq!(lacked(&survivor(), &[(BIRTH, had), (STRANGER, late)]), Some(2));
+        let (long, beside): (&[End], &[End]) =
+            (&[(5, 1, 50), (55, 2, 550)], &[(3, 2, 300), (9, 2, 900)]);
+        assert_eq!(lacked(&survivor(), &[(BIRTH, long), (STRANGER, beside)]), None);
         let checkpoint = Position::new(1, 1);
         let restored = Survivor { checkpoint, entries: Vec::new(), time: None, ..survivor() };
         assert_eq!(lacked(&restored, &[(STRANGER, late)]), None);

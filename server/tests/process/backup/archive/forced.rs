@@ -111,7 +111,15 @@ async fn a_member_is_forced_if_it_has_all_archived_writes_or_the_flag_gives_them
     has_all(&said, &["the archive has writes that this member lacks"]);
     place.leave();
     has_all(&refusal(&mut cluster, leader), &["it cannot be read", ACCEPT]);
+    fs::remove_file(&place.url)
+        .and_then(|()| fs::create_dir(&place.url))
+        .expect("is a mount point");
+    has_all(&refusal(&mut cluster, leader), &["the archive has nothing of this cluster", ACCEPT]);
+    fs::remove_dir(&place.url).and_then(|()| fs::write(&place.url, "")).expect("is still empty");
     place.come_back();
+    let flags = std::mem::take(&mut cluster.layout.flags);
+    has_all(&refusal(&mut cluster, lagging), &["Add --archive-url", "member/archived"]);
+    cluster.layout.flags = flags;
 
     start_with(&mut cluster, leader, &[FORCE]);
     assert!(has_order(&mut cluster, leader).await);

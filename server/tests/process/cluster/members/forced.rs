@@ -54,6 +54,17 @@ async fn a_forgotten_flag_does_not_split_a_cluster_that_works() {
 
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
+async fn no_member_is_forced_beside_a_peer_that_was_forced_before() {
+    let mut cluster = Cluster::of_three("forced-twice").await;
+    (0..3).for_each(|at| cluster.kill(at));
+    cluster.start_in(0, ALL, "new", FORCE);
+    cluster.put(0, "forced").await;
+    cluster.start_in(1, ALL, "new", FORCE);
+    has_all(&cluster.ends(1, 1), &["has gone on without this member", "member add"]);
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_lagging_survivor_is_forced_beside_wiped_peers_and_skips_the_revisions_it_lacks() {
     let mut cluster = Cluster::of_three("forced-lagging").await;
     cluster.kill(0);
