@@ -579,7 +579,7 @@ impl Checkers {
             Box::new(a7_tokens_end::TokensEnd::default()),
             // K3, K5 and K6 also come before K1, which would report the same wrong answers.
             Box::new(k3_range_options::RangeOptions),
-            Box::new(k5_old_revisions::OldRevisions),
+            Box::new(k5_old_revisions::OldRevisions::default()),
             Box::new(k6_duplicate_keys::DuplicateKeys),
             Box::new(k1_strict_serializability::StrictSerializability),
             Box::new(k2_monotonic_revisions::MonotonicRevisions::default()),

@@ -6,6 +6,12 @@
 //! only if its revision did not exist yet. A revision that was compacted before the request was
 //! sent must be refused. A read of the newest revision may be refused only if its answer is sent in
 //! pieces, and that revision is compacted between two pieces.
+//!
+//! A read at a skipped revision must be refused. A writing transaction is exempt if its member has not
+//! applied the raise yet. Only this world sends it one: a real member takes no call until it has applied
+//! an entry of its own, which follows the raise in the log.
+
+use std::collections::BTreeMap;
 
 use holdfast_core::api::query::Query;
 use holdfast_core::api::rejection::Rejection;
@@ -16,7 +22,13 @@ use super::ranges::{answered_ranges, named};
 use crate::clients::history::{OpId, Outcome, Record};
 use crate::laws::{Checker, Scene, Seen};
 
-pub(in crate::laws) struct OldRevisions;
+#[derive(Default)]
+pub(in crate::laws) struct OldRevisions {
+    /// The revision that each member has applied.
+    applied: BTreeMap<usize, Revision>,
+    /// For each open transaction, that revision of its member when it was sent.
+    sent_at: BTreeMap<OpId, Revision>,
+}
 
 impl Checker for OldRevisions {
     fn id(&self) -> &'static str {
@@ -24,8 +36,19 @@ impl Checker for OldRevisions {
     }
 
     fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+        match seen {
+            Seen::Booted { member, view, .. } | Seen::Published { member, view, .. } => {
+                self.applied.insert(*member, view.mark().revision);
+            }
+            Seen::Asked { op } => {
+                let Record { member, query, .. } = scene.history.record(*op);
+                let applied = self.applied.get(member).filter(|_| matches!(query, Query::Txn(_)));
+                self.sent_at.extend(applied.map(|applied| (*op, *applied)));
+            }
+            _ => {}
+        }
         let Seen::Returned { op } = seen else { return Ok(()) };
-        let record = scene.history.record(*op);
+        let (record, sent_at) = (scene.history.record(*op), self.sent_at.remove(op));
         let named = named(&record.query);
         if named.is_empty() {
             return Ok(());
@@ -34,7 +57,7 @@ impl Checker for OldRevisions {
         let checked = match record.outcome {
             Outcome::Rejected(rejection) if newest => check_overtaken(scene, record, rejection),
             _ if newest => Ok(()),
-            Outcome::Answered(_) => check_answer(scene, *op, record),
+            Outcome::Answered(_) => check_answer(scene, *op, record, sent_at),
             Outcome::Rejected(rejection) => check_refusal(scene, *op, record, &named, rejection),
             Outcome::Pending | Outcome::Unknown => Ok(()),
         };
@@ -42,7 +65,12 @@ impl Checker for OldRevisions {
     }
 }
 
-fn check_answer(scene: &Scene<'_>, op: OpId, record: &Record) -> Result<(), String> {
+fn check_answer(
+    scene: &Scene<'_>,
+    op: OpId,
+    record: &Record,
+    sent_at: Option<Revision>,
+) -> Result<(), String> {
     if let Some(place) = scene.requests.steps.get(&op) {
         scene.compared();
         if let Err(refusal) = &scene.model.steps()[*place].verdict {
@@ -60,7 +88,9 @@ fn check_answer(scene: &Scene<'_>, op: OpId, record: &Record) -> Result<(), Stri
         if revision < compacted && !serializable && !in_log {
             return Err(format!("read at {revision}; compacted was {compacted} before"));
         }
-        if let Some(first) = scene.model.skipped_to(Revision(revision)) {
+        if let Some(first) = scene.model.skipped_to(Revision(revision))
+            && !(in_log && sent_at.is_some_and(|applied| applied < first))
+        {
             return Err(format!("read at {revision}, which the raise to {first} has skipped"));
         }
         k3_range_options::check(&received.range, &received.answer, &received.expected)
@@ -163,14 +193,14 @@ mod tests {
         let body = AnswerBody::Range(trial.model.range(Revision(6), &at(shown)));
         let op = trial.ask(Query::Range(at(asked)));
         trial.answer(op, answered(Revision(6), body));
-        trial.see(&mut OldRevisions, &Seen::Returned { op })
+        trial.see(&mut OldRevisions::default(), &Seen::Returned { op })
     }
 
     fn refused(query: Query, rejection: Rejection) -> Result<(), String> {
         let mut trial = trial();
         let op = trial.ask(query);
         trial.answer(op, Outcome::Rejected(rejection));
-        trial.see(&mut OldRevisions, &Seen::Returned { op })
+        trial.see(&mut OldRevisions::default(), &Seen::Returned { op })
     }
 
     #[test]
@@ -207,6 +237,6 @@ mod tests {
         trial.commit_of(op, Op::Txn(txn));
         let body = AnswerBody::Txn(holdfast_core::api::query::TxnAnswer::default());
         trial.answer(op, answered(Revision(6), body));
-        assert!(trial.see(&mut OldRevisions, &Seen::Returned { op }).is_err());
+        assert!(trial.see(&mut OldRevisions::default(), &Seen::Returned { op }).is_err());
     }
 }
