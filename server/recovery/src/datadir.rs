@@ -389,7 +389,7 @@ impl DataDir {
     }
 }
 
-/// Removes the files of an import that does not count. The caller has opened the side folder.
+/// Removes the files of an unfinished or outdated import. The caller has opened the folder `holdfast`.
 pub(crate) fn discard_import(layout: &Layout) -> Result<(), Cause> {
     steps::run(&steps::unfinished_import(layout)?)
 }

@@ -1,4 +1,4 @@
-//! Writes the words of commands that an error message asks the operator to run.
+//! Quotes the arguments of shell commands that error messages print.
 
 /// The word, quoted for a shell if necessary.
 pub(crate) fn quoted(word: &str) -> String {
