@@ -27,7 +27,8 @@ impl World {
         let slot = &mut self.cluster[member];
         slot.started = true;
         slot.failures_at_start = slot.disk.failures();
-        let config = slot.config(&self.cx.config, &self.cx.genesis);
+        let mut config = slot.config(&self.cx.config, &self.cx.genesis);
+        config.raise.unix_ms = self.archive.wall_clock(member, &self.cx).map_or(0, |time| time.0);
         if slot.power_failures_left > 0 {
             slot.power_failures_left -= 1;
             slot.disk.cut_after(slot.rng.between(1, 40));
