@@ -87,6 +87,8 @@ pub struct Model {
     compacted: Revision,
     /// For each raise: the last revision that stays readable, and the one after the raise.
     raises: Vec<(Revision, Revision)>,
+    /// The revision after the last jump that has passed over changes, or 0.
+    first_watchable: Revision,
     alarms: BTreeSet<Alarm>,
     /// All states of the alarms, each with the number of commands that led to it.
     alarms_were: Vec<(usize, BTreeSet<Alarm>)>,
@@ -114,6 +116,7 @@ impl Default for Model {
             revision: Revision::EMPTY,
             compacted: Revision(-1),
             raises: Vec::new(),
+            first_watchable: Revision(0),
             alarms: BTreeSet::new(),
             alarms_were: vec![(0, BTreeSet::new())],
             readable: 0,

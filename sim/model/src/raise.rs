@@ -18,6 +18,11 @@ impl Model {
         jump.map(|(_, after)| *after)
     }
 
+    /// If a watch from `start` may be refused because of a jump, the revision after that jump.
+    pub fn watchable_from(&self, start: Revision) -> Option<Revision> {
+        self.skipped_to(start).max(Some(self.first_watchable).filter(|first| start < *first))
+    }
+
     /// Whether a read at `revision` may be refused as compacted.
     pub fn is_gone(&self, revision: Revision) -> bool {
         revision < self.compacted || self.skipped_to(revision).is_some()
@@ -36,6 +41,9 @@ impl Model {
         if first + 10_i128.pow(9) < i64::MAX.into() {
             let certain = (i128::from(self.revision.0) - i128::from(raise.doubtful)).max(1);
             self.raises.push((Revision(certain as i64), Revision(first as i64)));
+            if certain < self.revision.0.into() {
+                self.first_watchable = Revision(first as i64);
+            }
             self.revision = Revision(first as i64);
             self.put_again(Revision(certain as i64));
         }

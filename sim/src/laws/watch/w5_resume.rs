@@ -1,7 +1,7 @@
 //! W5: a watcher can resume on any member, after the last revision that it received.
 //!
 //! It receives no earlier event, and is refused only if its start revision is really compacted or
-//! skipped.
+//! skipped, or lies before a change whose revision is skipped.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,7 @@ impl Checker for Resume {
             Notice::Compacted { begins, owed } => {
                 scene.compared();
                 let compacted = scene.model.compacted();
-                let first = scene.model.skipped_to(*owed).unwrap_or(compacted).max(compacted);
+                let first = scene.model.watchable_from(*owed).unwrap_or(compacted).max(compacted);
                 if *begins > first || *owed >= *begins {
                     return Err(format!(
                         "{:?} wants {owed} and is told that history begins at {begins}; compacted \
