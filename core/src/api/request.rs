@@ -240,6 +240,14 @@ pub enum Op {
     Raise(Raise),
 }
 
+#[cfg(test)]
+impl Op {
+    pub(crate) fn put(key: &'static str, value: &'static str) -> Op {
+        let (key, value, lease) = (key.into(), value.into(), LeaseId::NONE);
+        Op::Put(Put { key, value, lease, prev_kv: false, ignore_value: false, ignore_lease: false })
+    }
+}
+
 /// Lets the history after a restore or a forced start begin above the revisions of earlier ones
 /// ([`crate::machine::raise`]).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! Begins a new history above every revision that an earlier history may have given out.
 //!
-//! A restore or a forced start loses the newest writes, and clients still know their revisions. The
+//! A restore, a forced start or a start from a copy loses the newest writes, and clients still know their revisions. The
 //! new cluster therefore *raises* its revision in a log entry, before it serves. It skips the
 //! revisions in between ([`crate::mvcc::skipped`]).
 //!
@@ -131,6 +131,7 @@ pub(super) fn perform(draft: &mut Draft<'_>, raise: &Raise) -> Result<(), Fault>
     let Some(first) = first_revision(raise, mark.revision) else { return Ok(()) };
     let mut skipped = Skipped::load(view);
     skipped.0.push(certain.next()..first);
+    skipped.0.extend((certain < mark.revision).then_some(first..first));
     draft.set(Table::Meta, Bytes::from_static(skipped::KEY), skipped.row(mark.compacted));
     draft.set_revision(first);
     for (row, kv) in &rewritten {
@@ -155,7 +156,6 @@ fn live_changes_after(view: &dyn View, revision: Revision) -> Result<Vec<(Row, B
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::request::Put;
     use crate::entry::EntryKind;
     use crate::id::{Incarnation, Index, LeaseId, Position, Term};
     use crate::limits::Limits;
@@ -203,19 +203,8 @@ mod tests {
     fn the_keys_of_doubtful_revisions_get_a_new_one() {
         let mut store = MemoryStore::default();
         let mut machine = Machine::load(&Limits::default(), &store);
-        let put = |key: &'static str| {
-            let (key, value, lease) = (key.into(), "v".into(), LeaseId::NONE);
-            Op::Put(Put {
-                key,
-                value,
-                lease,
-                prev_kv: false,
-                ignore_value: false,
-                ignore_lease: false,
-            })
-        };
         let raise = Op::Raise(Raise { doubtful: 2, ..Raise::default() });
-        for op in [put("a"), put("b"), put("b"), raise] {
+        for op in ["a", "b", "b"].map(|key| Op::put(key, "v")).into_iter().chain([raise]) {
             let command = Command::own(MemberId(1), Incarnation(1), op);
             machine
                 .apply(Position::new(1, 1), &command, &mut store, &mut Applied::default())
@@ -223,7 +212,10 @@ mod tests {
         }
         let modified = [b"a", b"b"].map(|key| store.row(key).map(|row| row.modified.main.0));
         assert_eq!(modified, [Some(2), Some(4 + MARGIN + 1)]);
-        assert_eq!(Skipped::load(&store).0, [Revision(3)..Revision(4 + MARGIN)]);
+        let (skipped, first) = (Skipped::load(&store), Some(Revision(4 + MARGIN)));
+        assert_eq!([2, 3].map(|read| skipped.first_after(Revision(read))), [None, first]);
+        let watches = [2, 3, 4 + MARGIN].map(|start| skipped.first_watchable(Revision(start)));
+        assert_eq!(watches, [first, first, None], "no watch gets the events of r3 and r4");
     }
 
     #[test]

@@ -273,26 +273,16 @@ const TABLES: [Table; 5] =
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::request::{DeleteRange, Identity, Op, Put};
+    use crate::api::request::{DeleteRange, Identity, Op};
     use crate::entry::command::Command;
-    use crate::id::{LeaseId, Position, RequestId};
+    use crate::id::{Position, RequestId};
     use crate::limits::Limits;
     use crate::machine::{Applied, Machine};
     use crate::mvcc::memory_store::MemoryStore;
 
     #[test]
     fn the_hash_for_etcd_matches_etcd_after_a_compaction_that_leaves_no_key() {
-        let put = |key: &'static str, value: &'static str| {
-            let (key, value, lease) = (key.into(), value.into(), LeaseId::NONE);
-            Op::Put(Put {
-                key,
-                value,
-                lease,
-                prev_kv: false,
-                ignore_value: false,
-                ignore_lease: false,
-            })
-        };
+        let put = Op::put;
         let delete = Op::DeleteRange(DeleteRange { keys: everything(), prev_kv: false });
         let (mut store, mut out) = (MemoryStore::default(), Applied::default());
         let mut machine = Machine::load(&Limits::default(), &store);

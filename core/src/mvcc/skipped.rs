@@ -4,7 +4,7 @@
 //! ```text
 //! Table::Meta  "skipped" → (first skipped revision, first revision of the new history) *
 //!
-//! Each number has 8 bytes, big-endian.
+//! Each number has 8 bytes, big-endian. An empty range follows a range that has changes.
 //! ```
 //!
 //! Laws:
@@ -12,6 +12,8 @@
 //!     another history, and must read its keys again.
 //!  2. That refusal comes before the request is proposed. So a member that does not know the row
 //!     applies each entry as the others do.
+//!  3. A skipped range has changes if it begins with doubtful revisions. A watch that would get their
+//!     events is refused, too.
 //!
 //! Worked example: a snapshot of r7 is restored, and the cluster goes on at r5000. Reads of r7 and
 //! r5000 find the same keys. A watch from r8 ends with the compacted revision r5000.
@@ -50,6 +52,14 @@ impl Skipped {
     /// If `revision` was skipped, the first revision of the history that followed.
     pub fn first_after(&self, revision: Revision) -> Option<Revision> {
         self.0.iter().find(|range| range.contains(&revision)).map(|range| range.end)
+    }
+
+    /// If a watch from `start` must be refused, the first revision from which one works (laws 1 and 3).
+    pub(crate) fn first_watchable(&self, start: Revision) -> Option<Revision> {
+        let refuses = |range: &&Range<Revision>| {
+            range.contains(&start) || range.is_empty() && start < range.end
+        };
+        self.0.iter().rfind(refuses).map(|range| range.end)
     }
 
     /// Whether a history begins with `revision`. No change has that revision.

@@ -255,7 +255,7 @@ impl Hub {
         match request {
             WatchRequest::Create(create) => {
                 let skipped_to = (create.start > 0 && create.start < published.revision.0)
-                    .then(|| Skipped::load(view).first_after(Revision(create.start)))
+                    .then(|| Skipped::load(view).first_watchable(Revision(create.start)))
                     .flatten();
                 let start =
                     Start { mark: published, announcing: self.announcing.is_some(), skipped_to };
