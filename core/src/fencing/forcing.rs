@@ -28,6 +28,7 @@ pub struct RollCall {
     own: OwnView,
     /// Each of these peers, with the voters that it lists.
     heard: BTreeMap<MemberId, Vec<MemberId>>,
+    forced_peer: Option<MemberId>,
 }
 
 impl RollCall {
@@ -36,6 +37,7 @@ impl RollCall {
         RollCall {
             own: OwnView { member, birth, known, ..OwnView::default() },
             heard: BTreeMap::new(),
+            forced_peer: None,
         }
     }
 
@@ -61,6 +63,15 @@ impl RollCall {
             let voters = intro.members().iter().filter(|listed| !listed.is_learner);
             self.heard.insert(intro.peer, voters.map(|listed| listed.id).collect());
         }
+        let has_gone_on_alone = own.known.births.get(&intro.peer) == Some(&intro.birth)
+            && intro.history().is_some_and(|other| other.forced != history.forced)
+            && intro.members().iter().all(|listed| listed.id != own.member);
+        self.forced_peer = has_gone_on_alone.then_some(intro.peer).or(self.forced_peer);
+    }
+
+    /// A running peer that was forced before, with the data directory that this member knows it by.
+    pub fn forced_peer(&self) -> Option<MemberId> {
+        self.forced_peer
     }
 
     /// Counts a member of etcd that lists this member. etcd records neither births nor markers.

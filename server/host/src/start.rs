@@ -18,7 +18,7 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use holdfast_core::api::membership::Advertised;
 use holdfast_core::api::request::Raise;
-use holdfast_core::id::Incarnation;
+use holdfast_core::id::{Incarnation, Revision};
 use holdfast_core::inspector::CompactionHashes;
 use holdfast_core::limits::Limits;
 use holdfast_core::node;
@@ -237,8 +237,8 @@ fn tell_of_local_address(address: Option<IpAddr>) {
 struct Opened<M: Machine> {
     directory: M::Directory,
     is_new: bool,
-    /// Whether `--force-new-cluster` applies to this start.
-    is_forced: bool,
+    /// If `--force-new-cluster` applies to this start, the archive's highest revision or 0.
+    forced_above: Option<Revision>,
     tls: MemberTls,
     identity: MemberIdentity,
 }
@@ -282,21 +282,22 @@ impl<M: Machine> Opened<M> {
             let network = PeerNetwork { runtime, tls: &tls };
             let asking = forced::is_forced(config, directory.disk(), &network);
             let is_forced = while_unchanged(config, &directory, runtime, asking).await?;
+            let mut forced_above = None;
             if is_forced {
                 let check = forced::refuse_loss(machine, config, &directory);
-                while_unchanged(config, &directory, runtime, check).await?;
+                forced_above = Some(while_unchanged(config, &directory, runtime, check).await?);
             }
             if config.archive.is_some() {
                 directory.mark_archived();
             }
-            return Ok(Opened { directory, is_new, is_forced, tls, identity });
+            return Ok(Opened { directory, is_new, forced_above, tls, identity });
         }
         directory.give_up_files()?;
         let directory = machine.open_directory(config)?;
         if Engine::exists(directory.disk())? {
             return Err(changed(config, "it has other data now".to_owned()).into());
         }
-        Ok(Opened { directory, is_new, is_forced: false, tls, identity })
+        Ok(Opened { directory, is_new, forced_above: None, tls, identity })
     }
 
     /// Finds the member's identity, and writes nothing to its folder.
@@ -339,8 +340,8 @@ async fn run_member<M: Machine>(
 ) -> Result<(), Failure> {
     // The code below may mark the directory as unusable. It stays locked until then, so that the
     // next process finds the mark.
-    let Opened { directory, is_new, is_forced, tls, identity } = opened;
-    let member = member_config(config, directory.disk(), identity, tls, is_forced)?;
+    let Opened { directory, is_new, forced_above, tls, identity } = opened;
+    let member = member_config(config, directory.disk(), identity, tls, forced_above)?;
     control.set_id(member.boot.member);
     facts::log_start(member.boot.cluster, member.boot.member, is_new);
     let ended = machine.serve(config, member, &directory, control).await;
@@ -378,12 +379,13 @@ fn member_config(
     disk: &dyn Disk,
     identity: MemberIdentity,
     tls: MemberTls,
-    is_forced: bool,
+    forced_above: Option<Revision>,
 ) -> Result<MemberConfig, Fault> {
     let budget = Budget::of(config);
     let entropy = |error| Fault::system("cannot draw random numbers", "/dev/urandom", error);
     let MemberIdentity { member, cluster, genesis, members } = identity;
-    if is_forced {
+    let archived = forced_above.unwrap_or_default();
+    if forced_above.is_some() {
         info!(member_id = %identity::Hex(member.0), "forcing restart member");
     }
     let seed = identity::random().map_err(entropy)?;
@@ -404,8 +406,8 @@ fn member_config(
             limits,
             seed,
             genesis,
-            force_new: is_forced,
-            raise: Raise { unix_ms: wall_clock().0, ..Raise::default() },
+            force_new: forced_above.is_some(),
+            raise: Raise { archived, unix_ms: wall_clock().0, ..Raise::default() },
             accepted_copy: config.accepted_copy,
             archives: config.archive.is_some(),
             advertised: Some(advertised.clone()),

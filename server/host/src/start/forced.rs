@@ -6,7 +6,7 @@
 //! Worked example: the flag has stayed in a's unit, and a restarts. b answers at once, so a starts
 //! as an ordinary member. Had b and c been silent for five seconds, a would have removed them.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -57,7 +57,8 @@ pub(super) async fn is_forced(
     let asking = Asking::new(&known, network)?;
     let majority = asking.majority(config).await;
     let Some(peers) = majority.map(names) else {
-        return asking.forced_peer.get().map_or(Ok(true), |peer| {
+        let forced_peer = asking.roll_call.borrow().forced_peer();
+        return forced_peer.map_or(Ok(true), |peer| {
             let cause = format!(
                 "member {} runs, and has gone on without this member. To join its cluster, move the \
                  folder `member` aside, run `holdfast ctl member add` there, and start with the printed \
@@ -149,8 +150,6 @@ struct Asking<'a, R> {
     local: LocalPeer,
     standing: Standing,
     roll_call: RefCell<RollCall>,
-    /// A peer that was forced before, and runs.
-    forced_peer: Cell<Option<MemberId>>,
 }
 
 impl<'a, R: Runtime> Asking<'a, R> {
@@ -166,7 +165,6 @@ impl<'a, R: Runtime> Asking<'a, R> {
             local: LocalPeer { cluster, member, hello, urls: Vec::new() },
             standing: roll_call.standing(&known.saved),
             roll_call: RefCell::new(roll_call),
-            forced_peer: Cell::default(),
         })
     }
 
@@ -214,14 +212,6 @@ impl<'a, R: Runtime> Asking<'a, R> {
         }
     }
 
-    /// Whether a peer was forced with the data directory that this member knows it by.
-    fn has_gone_on_alone(&self, intro: &Introduction) -> bool {
-        let (known, Some(standing)) = (&self.known.latest, &intro.standing) else { return false };
-        known.births.get(&intro.peer) == Some(&intro.birth)
-            && standing.history.is_some_and(|other| other.forced != known.history().forced)
-            && standing.members.iter().all(|listed| listed.id != self.local.member)
-    }
-
     /// Exchanges handshakes. `None` if the other end is no member of Holdfast in this cluster.
     async fn greet(
         &self,
@@ -243,9 +233,6 @@ impl<'a, R: Runtime> Asking<'a, R> {
         let standing = link.peer_standing().cloned();
         let intro = Introduction { peer, birth: hello.birth, standing };
         self.roll_call.borrow_mut().hear(&intro);
-        if self.has_gone_on_alone(&intro) {
-            self.forced_peer.set(Some(peer));
-        }
         stream.write_all(&link.take_output()).await.ok()?;
         stream.flush().await.ok()
     }

@@ -20,7 +20,7 @@ use holdfast_archive::inventory::{Inventory, Target};
 use holdfast_archive::name::{Moment, Timeline};
 use holdfast_archive::time::Time;
 use holdfast_core::entry::codec;
-use holdfast_core::id::{ClusterId, Incarnation, Index, Position};
+use holdfast_core::id::{ClusterId, Incarnation, Index, Position, Revision};
 use holdfast_core::node::repair::UNKNOWN_END;
 use holdfast_core::store::{Fault, FaultKind};
 use holdfast_member::driver::recovery::known_members::KnownMembers;
@@ -35,7 +35,7 @@ use crate::start::machine::{Directory, Machine};
 /// How many entries before the checkpoint are searched for one with a time.
 const DATED_ENTRIES: u64 = 64;
 
-/// Checks a start that is about to force a new cluster.
+/// Checks a start that is about to force a new cluster. Returns the archive's highest revision, or 0.
 ///
 /// # Errors
 /// The archive has writes that the member lacks, is empty, cannot be read, or is no longer named.
@@ -43,9 +43,9 @@ pub(in crate::start) async fn refuse_loss(
     machine: impl Machine,
     config: &Config,
     directory: &impl Directory,
-) -> Result<(), Fault> {
+) -> Result<Revision, Fault> {
     let Some(flags) = &config.archive else {
-        let Some(mark) = directory.archive_mark() else { return Ok(()) };
+        let Some(mark) = directory.archive_mark() else { return Ok(Revision(0)) };
         let cause = "this file shows that the member has run with an archive, which may have writes that \
                      it lacks. Add --archive-url. If that archive is gone for good, remove the file";
         let place = mark.display().to_string();
@@ -55,10 +55,12 @@ pub(in crate::start) async fn refuse_loss(
     let member = Summary::read(disk)?;
     let (survivor, cluster) = (Survivor::read(disk, &member)?, member.identity.cluster);
     let code = survivor.code();
+    let listed = machine.list_archive(flags, cluster).await;
+    let archived = listed.as_ref().map_or(Revision(0), Catalog::newest_revision);
     if flags.accepted_loss == code {
-        return Ok(());
+        return Ok(archived);
     }
-    let obstacle = match machine.list_archive(flags, cluster).await {
+    let obstacle = match listed {
         Ok(catalog) if catalog.newest().is_none() && survivor.has_served() => {
             "the archive has nothing of this cluster. Mount its volume, or correct --archive-url: the \
              right archive may have writes that this member lacks"
@@ -71,7 +73,7 @@ pub(in crate::start) async fn refuse_loss(
                 end.time,
                 how_to_restore(config, flags, cluster, timeline)
             ),
-            None => return Ok(()),
+            None => return Ok(archived),
         },
         Err(why) => format!(
             "the archive may have writes that this member lacks, and it cannot be read: {why}. Start \
@@ -189,7 +191,6 @@ mod tests {
     use holdfast_archive::catalog::Listing;
     use holdfast_archive::inventory::Object;
     use holdfast_archive::name::{Content, Name, Owner};
-    use holdfast_core::id::Revision;
 
     use super::*;
 

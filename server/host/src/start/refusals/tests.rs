@@ -81,7 +81,7 @@ fn refusal(config: &Config, cause: &Cause) -> Fault {
     let disk = Arc::new(MemoryDisk::new());
     let tls = MemberTls { clients: None, peers: None };
     let mut start =
-        member_config(config, &*disk, founder(config), tls, false).expect("is valid").boot;
+        member_config(config, &*disk, founder(config), tls, None).expect("is valid").boot;
     start.wal = WalOptions { segment_bytes: 64 << 10, reserve_bytes: 0, ..start.wal };
     boot(disk.clone(), &start, Instant(0)).expect("a first start succeeds");
     let (mut image, mut errno) = (disk.image(), None);
