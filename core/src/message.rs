@@ -192,6 +192,8 @@ pub struct PeerHello {
     pub reads_changes: bool,
     /// Whether the member keeps chunks of a snapshot that arrive while it writes an earlier one.
     pub buffers_chunks: bool,
+    /// Whether the member can apply the command that raises the revision.
+    pub knows_raise: bool,
 }
 
 /// How the messages between this member and a peer travel.

@@ -140,12 +140,22 @@ pub struct Recovered {
     pub lost_membership: Option<Membership>,
     /// For a forced start that may lack revisions which its cluster has given out.
     pub raise: Option<Raise>,
+    /// For files that are a copy, if their original may have given out later revisions.
+    pub raise_of_copy: Option<Raise>,
 }
 
 impl Recovered {
     pub fn intact(boot: Boot) -> Recovered {
-        let (losses, kept) = Default::default();
-        Recovered { boot, losses, kept, log_began_late: false, lost_membership: None, raise: None }
+        let (losses, kept, lost_membership, raise, raise_of_copy) = Default::default();
+        Recovered {
+            boot,
+            losses,
+            kept,
+            log_began_late: false,
+            lost_membership,
+            raise,
+            raise_of_copy,
+        }
     }
 }
 
@@ -211,7 +221,8 @@ impl Node {
         store: &impl Store,
         now: Instant,
     ) -> Result<Node, Fault> {
-        let Recovered { boot, losses, kept, log_began_late, lost_membership, raise } = recovered;
+        let Recovered { boot, losses, kept, log_began_late, lost_membership, raise, .. } =
+            recovered;
         check_forced_start(&boot)?;
         let rng = Rng::new(config.seed).fork(config.member.0);
         let last_seq = boot.last_seq;
@@ -254,6 +265,7 @@ impl Node {
             raft,
             config,
         };
+        node.proposer.set_raise_of_copy(recovered.raise_of_copy);
         node.follow_rules(store);
         let context = NodeContext::new(now, &node.config, &node.raft);
         node.fencing.defer_to_peers(&context, &mut node.raft);
@@ -506,6 +518,9 @@ impl Node {
         let node = NodeContext::new(now, &self.config, &self.raft);
         if self.members.connect(peer, now, hello, self.raft.term()) {
             self.leadership.peer_ended(&node, peer, &mut self.raft);
+        }
+        if !hello.knows_raise {
+            self.proposer.set_raise_of_copy(None);
         }
         let summary = self.fencing.begin_comparison(now, peer, hello.incarnation, &self.raft);
         summary.into_iter().for_each(|summary| out.send(peer, summary));

@@ -143,6 +143,7 @@ impl Rig {
                     checks_terms: true,
                     reads_changes: true,
                     buffers_chunks: true,
+                    knows_raise: true,
                 };
                 self.give(Input::Connected { peer: peer(choices), hello });
             }

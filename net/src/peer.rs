@@ -44,7 +44,7 @@ pub use member_list as roster;
 pub use member_list::{MemberList, MemberListRequest};
 
 /// The oldest and the newest protocol that this build supports. `net/PEER.md` lists what each one adds.
-pub const PROTOCOLS: (u16, u16) = (1, 11);
+pub const PROTOCOLS: (u16, u16) = (1, 12);
 
 /// The default limit for the size of a frame.
 pub const FRAME_BYTES_MAX: usize = 64 << 20;

@@ -590,7 +590,7 @@ fn outgrown(member: MemberId, peer: MemberId, found: Revision, newest: Revision)
     let cause = format!(
         "the data say that this member has the only vote, but member {peer} has a later list of members. \
          This member has started at revision {}, and has written {written} alone since. The cluster never \
-         gets these writes, nor those of earlier starts from this copy.",
+         gets these writes, nor those of earlier starts from this copy",
         found.0
     );
     old_copy(member.to_string(), cause)

@@ -103,6 +103,12 @@ impl Node {
         self.repairs.is_copy(&self.raft)
     }
 
+    /// Whether this member, as a leader, would raise the revision because its files are a copy. The
+    /// driver saves that flag on the disk.
+    pub fn owes_raise_of_copy(&self) -> bool {
+        self.proposer.owes_raise_of_copy()
+    }
+
     /// Whether the files of the state are damaged or discarded. The member waits for a snapshot.
     pub fn lacks_state(&self) -> bool {
         self.raft.lacks_state()

@@ -326,6 +326,7 @@ impl World {
                 checks_terms: true,
                 reads_changes: true,
                 buffers_chunks: true,
+                knows_raise: true,
             };
             self.give(to, Input::Connected { peer: from, hello });
         }

@@ -34,6 +34,7 @@ pub fn fuzz_peer_frame(data: &[u8]) {
         checks_terms: true,
         reads_changes: true,
         buffers_chunks: true,
+        knows_raise: true,
     };
     let urls = vec!["http://a:1".to_string()];
     let local = LocalPeer { cluster: ClusterId(1), member: MemberId(1), hello, urls };

@@ -601,6 +601,7 @@ impl Greeting {
                 checks_terms: newest >= 3,
                 reads_changes: newest >= 4,
                 buffers_chunks: newest >= 9,
+                knows_raise: newest >= 12,
             },
             urls: take_texts(&mut fields)?,
             standing: if newest >= 5 { standing::take(&mut fields, newest) } else { None },

@@ -250,6 +250,7 @@ impl Driver {
             checks_terms: true,
             reads_changes: true,
             buffers_chunks: true,
+            knows_raise: true,
         }
     }
 

@@ -74,6 +74,12 @@ pub fn http_get(port: u16, path: &str) -> String {
     answer
 }
 
+pub fn revision(server: &Server) -> i64 {
+    let answer: serde_json::Value =
+        serde_json::from_str(&ctl(server, &["get", "x", "-w", "json"])).expect("is JSON");
+    answer["header"]["revision"].as_i64().expect("is a number")
+}
+
 pub fn put(key: &str, value: &str) -> pb::PutRequest {
     pb::PutRequest {
         key: key.to_owned().into(),

@@ -7,7 +7,7 @@ mod during_repair;
 mod faults;
 mod left_behind;
 mod links;
-mod member_folder;
+pub(crate) mod member_folder;
 mod moved_folders;
 mod neighbours;
 mod repair;

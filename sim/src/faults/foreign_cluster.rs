@@ -45,6 +45,7 @@ pub(super) fn connect_foreign_member(
         checks_terms: true,
         reads_changes: true,
         buffers_chunks: true,
+        knows_raise: true,
     };
     let urls = Vec::new;
     let local =

@@ -79,7 +79,8 @@ impl Salvage {
             perform(disk, DiskOp::Remove { file })?;
         }
         let (mut wal, mut ops) = (Wal::create(disk, identity, options)?, Vec::new());
-        wal.witness.origin.is_copy = self.is_copy;
+        let origin = &mut wal.witness.origin;
+        (origin.is_copy, origin.may_be_outdated) = (self.is_copy, self.is_copy);
         wal.push_restart(after, self.hard_state, &mut ops);
         wal.perform_all(disk, ops)?;
         let mut rest = &self.entries[..];

@@ -211,7 +211,9 @@ impl Witness {
         let (birth, noted) = best.map(|best| (best.birth, best.origin)).unwrap_or_default();
         let files = Origin::files_on(disk);
         let is_copy = noted.is_copy || noted.is_moved(files);
-        let origin = Origin { files, is_stopped: false, is_copy, ..noted };
+        // The copy of a stopped member has the same bytes as a directory that was only moved.
+        let may_be_outdated = noted.may_be_outdated || noted.is_moved(files) && !noted.is_stopped;
+        let origin = Origin { files, is_stopped: false, is_copy, may_be_outdated, ..noted };
         // If no copy is valid, treat the file as empty, so that the next write writes both copies.
         let len = Some(if best.is_some() { *len } else { 0 });
         Ok((Witness { len, copy, birth, origin, ..Witness::default() }, best.map(|it| it.reached)))
@@ -344,6 +346,17 @@ impl Wal {
     #[doc(hidden)]
     pub fn forget_copy(&mut self, ops: &mut Vec<(Token, DiskOp)>) {
         (self.witness.origin.is_copy, self.witness.is_outdated) = (false, true);
+        self.witness(ops);
+    }
+
+    /// Whether the files are a copy whose original may have given out later revisions.
+    pub fn may_be_outdated(&self) -> bool {
+        self.witness.origin.may_be_outdated
+    }
+
+    /// Clears that flag, because the member has learned of those revisions, or has skipped them.
+    pub fn note_up_to_date(&mut self, ops: &mut Vec<(Token, DiskOp)>) {
+        (self.witness.origin.may_be_outdated, self.witness.is_outdated) = (false, true);
         self.witness(ops);
     }
 

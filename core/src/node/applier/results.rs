@@ -156,6 +156,7 @@ impl Node {
         let by = command.id.member;
         if by == self.config.member && command.id.incarnation == self.config.incarnation {
             self.repairs.own_command_committed(at, &mut self.raft);
+            self.proposer.set_raise_of_copy(None);
         }
         if let Op::Audit(audit) = &command.op
             && by != self.config.member
@@ -304,6 +305,7 @@ impl Node {
         self.raft.set_lineage(lineage, at.index);
         if self.is_mixed() {
             self.proposer.dater = Default::default();
+            self.proposer.set_raise_of_copy(None);
         }
     }
 

@@ -1,7 +1,13 @@
-//! Proposes the raise of the revision that a restored state owes ([`crate::machine::raise`]).
+//! Proposes the raise of the revision that a restored state or a copy of a member's files owes
+//! ([`crate::machine::raise`]).
 //!
-//! Law: each leader of such a state appends the raise before any command of a client, and before
-//! the entry with which a member becomes ready. So no client sees the state without the raise.
+//! Laws:
+//!  1. A leader that owes a raise appends it before any command of a client, and before the entry
+//!     with which a member becomes ready. So no client sees the state without the raise.
+//!  2. A copy owes the raise until a command of its present run is committed. By law 1, the leader that
+//!     has appended this command has raised before it, or owed nothing. So one copy among intact peers
+//!     raises nothing, unless it is elected first.
+//!  3. A copy owes nothing beside a member that cannot apply the raise.
 //!
 //! Worked example: n1 appends the raise in t2 and fails. n2 has not applied that entry, and appends
 //! another raise in t3. Only the first of them that is committed has an effect.
@@ -18,6 +24,8 @@ use crate::store::View;
 #[derive(Debug, Default)]
 pub(super) struct Raiser {
     owed: Option<Raise>,
+    /// The raise that this member owes because its files are a copy (law 2).
+    of_copy: Option<Raise>,
     /// The last term in which this member has appended the raise.
     appended_in: Term,
 }
@@ -32,9 +40,17 @@ impl Proposer {
         self.raiser.owed.is_some()
     }
 
+    pub fn set_raise_of_copy(&mut self, raise: Option<Raise>) {
+        self.raiser.of_copy = raise;
+    }
+
+    pub fn owes_raise_of_copy(&self) -> bool {
+        self.raiser.of_copy.is_some()
+    }
+
     /// Call this before a leader appends commands. If Raft drops the raise, it drops these, too.
     pub(super) fn raise_first(&mut self, raft: &mut Raft) {
-        let Some(owed) = self.raiser.owed else { return };
+        let Some(owed) = self.raiser.owed.or(self.raiser.of_copy) else { return };
         if raft.role() != Role::Leader || self.raiser.appended_in == raft.term() {
             return;
         }

@@ -2,10 +2,11 @@
 //! voters, in term 3.
 
 use super::{boot, config};
+use crate::api::request::Raise;
 use crate::entry::{Entry, EntryKind};
 use crate::id::{Index, MemberId, Position, Term};
-use crate::message::Message;
 use crate::message::repair::{Fragment, LogAnswer, Repair};
+use crate::message::{Message, PeerHello};
 use crate::node::output::{Effect, Output};
 use crate::node::{Node, Recovered};
 use crate::time::Instant;
@@ -199,5 +200,18 @@ fn a_peer_is_asked_for_entries_again_only_if_it_answers_a_later_question_first()
             _ => None,
         });
         assert_eq!(asked.collect::<Vec<_>>(), expected, "{answer:?}");
+    }
+}
+
+#[test]
+fn a_copy_owes_no_raise_beside_a_member_that_cannot_apply_it() {
+    for knows_raise in [true, false] {
+        let recovered =
+            Recovered { raise_of_copy: Some(Raise::default()), ..Recovered::intact(boot(3)) };
+        let mut node =
+            Node::start(config(), recovered, &super::store(3), Instant(0)).expect("it is valid");
+        let hello = PeerHello { knows_raise, ..PeerHello::default() };
+        node.connected(Instant(0), MemberId(2), &hello, &mut Output::default());
+        assert_eq!(node.owes_raise_of_copy(), knows_raise);
     }
 }

@@ -130,6 +130,7 @@ impl Summary {
             checks_terms: true,
             reads_changes: true,
             buffers_chunks: true,
+            knows_raise: true,
         }
     }
 

@@ -13,6 +13,7 @@ fn member(cluster: u64, member: u64) -> LocalPeer {
         checks_terms: true,
         reads_changes: true,
         buffers_chunks: true,
+        knows_raise: true,
     };
     LocalPeer {
         cluster: ClusterId(cluster),

@@ -44,7 +44,7 @@ pub struct BootConfig {
     pub engine: EngineOptions,
     /// `--force-new-cluster`: this member removes all others.
     pub force_new: bool,
-    /// The raise of the revision, if a forced start needs one.
+    /// The raise of the revision, if a forced start or a copy needs one.
     pub raise: Raise,
     /// `--accept-copy`.
     pub accepted_copy: Option<u32>,
@@ -97,20 +97,7 @@ pub fn boot(disk: Arc<dyn Disk>, config: &BootConfig, now: Instant) -> Result<Bo
     wal.keep_birth(&*disk, engine.birth())?;
     let (checkpoint, _) = engine.checkpoint();
     let kept = wal.kept(checkpoint.at.index);
-    // Only the sole voter with its whole log knows every revision that clients can have seen.
-    let raise_if_needed = || {
-        let is_loss = |note: &RecoveryNote| matches!(note, RecoveryNote::GivenUp { .. });
-        let stored = machine::membership(&engine.snapshot());
-        let known = known_members::with_log(stored, &*disk, engine.birth(), &recovered.entries);
-        let may_lack_writes = !known.voters().map(|voter| voter.id).eq([config.member])
-            || recovered.notes.iter().any(is_loss)
-            || copy.is_some()
-            || old_copy::is_marked(&*disk).unwrap_or(true);
-        let (voters, state) = (known.voters().count(), recovered.hard_state);
-        let doubtful = raise::doubtful(config.member, voters, state, &recovered.entries);
-        may_lack_writes.then_some(Raise { doubtful, ..config.raise })
-    };
-    let raise = config.force_new.then(raise_if_needed).flatten();
+    let (raise, raise_of_copy) = raises(config, &*disk, &engine, &wal, &recovered);
     let boot = Boot {
         checkpoint,
         hard_state: recovered.hard_state,
@@ -132,12 +119,38 @@ pub fn boot(disk: Arc<dyn Disk>, config: &BootConfig, now: Instant) -> Result<Bo
     engine.publish();
     let log_began_late = engine.log_restart() != Position::default();
     let lost_membership = engine.lacks_state().then(|| KnownPeers::recall(&*disk, engine.birth()));
-    let found = Recovered { boot, losses, kept, log_began_late, lost_membership, raise };
+    let found =
+        Recovered { boot, losses, kept, log_began_late, lost_membership, raise, raise_of_copy };
     let node = Node::start(node, found, &engine, now)?;
     let (member, incarnation, mut notes) = (config.member, config.incarnation, recovered.notes);
     notes.retain(|note| copy.is_none() || !matches!(note, RecoveryNote::Copy { .. }));
     notes.extend(copy);
     Ok(Booted { node, wal, engine, disk, member, incarnation, notes })
+}
+
+/// The raise of the revision for a forced start, and the one that a copy owes.
+fn raises(
+    config: &BootConfig,
+    disk: &dyn Disk,
+    engine: &Engine,
+    wal: &Wal,
+    log: &RecoveredLog,
+) -> (Option<Raise>, Option<Raise>) {
+    if !config.force_new && !wal.may_be_outdated() {
+        return (None, None);
+    }
+    let stored = machine::membership(&engine.snapshot());
+    let known = known_members::with_log(stored, disk, engine.birth(), &log.entries);
+    let voters = Vec::from_iter(known.voters().map(|voter| voter.id));
+    // Only the sole voter with its whole log knows every revision that clients can have seen.
+    let may_lack_writes = voters != [config.member]
+        || log.notes.iter().any(|note| matches!(note, RecoveryNote::GivenUp { .. }))
+        || wal.is_copy()
+        || wal.may_be_outdated()
+        || old_copy::is_marked(disk).unwrap_or(true);
+    let doubtful = raise::doubtful(config.member, voters.len(), log.hard_state, &log.entries);
+    let raise = Raise { doubtful, ..config.raise };
+    ((config.force_new && may_lack_writes).then_some(raise), wal.may_be_outdated().then_some(raise))
 }
 
 /// Repairs the log in a copied data directory, as a start with `--force-new-cluster` does, so that

@@ -42,8 +42,6 @@ pub(super) struct Repairs {
     reported: (usize, bool, bool),
     pass: Pass,
     next_pass: Instant,
-    /// The last entry of the copy that the member has started from, until it is applied.
-    end_of_copy: Option<Index>,
 }
 
 /// The progress of the scrubber.
@@ -62,11 +60,10 @@ enum Pass {
 
 impl Repairs {
     pub(super) fn new(notes: &[RecoveryNote], node: &Node, now: Instant) -> Repairs {
-        let (mut found, mut has_lost_entries, mut end_of_copy) = (Vec::new(), false, None);
+        let (mut found, mut has_lost_entries) = (Vec::new(), false);
         for note in notes {
-            if let RecoveryNote::Copy { last, tail, .. } = note {
+            if let RecoveryNote::Copy { tail, .. } = note {
                 has_lost_entries |= tail.is_some() && node.virtual_tail().is_some();
-                end_of_copy = Some(last.index);
             }
             let RecoveryNote::Damaged { place, cause, has_lost } = note.clone() else { continue };
             found.push(Fact::Damaged { place: place.clone(), cause });
@@ -77,7 +74,7 @@ impl Repairs {
         let interval = node.limits().scrub_interval;
         let next_pass = interval.map_or(Instant::NEVER, |interval| now + interval.min(FIRST_PASS));
         let ((peers, log, reported), pass) = (Default::default(), Pass::Idle);
-        Repairs { peers, found, has_lost_entries, log, reported, pass, next_pass, end_of_copy }
+        Repairs { peers, found, has_lost_entries, log, reported, pass, next_pass }
     }
 
     /// Whether a restart would still find entries of the log lost.
@@ -131,19 +128,14 @@ impl Driver {
         }
     }
 
-    /// After a start from a copy: notes when the member has a leader, and logs the revision once
-    /// the log is applied. Called in each turn.
+    /// After a start from a copy: notes when the member has a leader, and when it owes no raise of
+    /// the revision. Called in each turn.
     pub(super) fn follow_copy(&mut self) {
         if self.wal.is_copy() && !self.node.is_copy() {
             self.wal.forget_copy(&mut self.ops);
         }
-        let is_applied = |end: &mut Index| self.engine.mark().applied.index >= *end;
-        if !self.node.is_copy() && self.repairs.end_of_copy.take_if(is_applied).is_some() {
-            let revision = self.engine.mark().revision.0;
-            self.output.warnings.push(format!(
-                "this member has started from a copy, and is now at revision {revision}. Clients may \
-                 have seen later revisions of the original"
-            ));
+        if self.wal.may_be_outdated() && !self.node.owes_raise_of_copy() {
+            self.wal.note_up_to_date(&mut self.ops);
         }
     }
 

@@ -82,6 +82,7 @@ fn local(member: u64) -> LocalPeer {
         checks_terms: true,
         reads_changes: true,
         buffers_chunks: true,
+        knows_raise: true,
     };
     let urls = vec!["other:2380".to_string()];
     LocalPeer { cluster: ClusterId(9), member: MemberId(member), hello, urls }

@@ -10,8 +10,7 @@ use std::time::{Duration, Instant};
 use holdfast_archive::time::Time;
 use serde_json::Value;
 
-use super::revisions::revision;
-use crate::rig::{Server, ctl, has_all, http_get, run, scratch, util};
+use crate::rig::{Server, ctl, has_all, http_get, revision, run, scratch, util};
 
 mod forced;
 mod founding;

@@ -2,15 +2,7 @@
 
 use std::fs;
 
-use serde_json::Value;
-
-use crate::rig::{Server, ctl, has_all, run, util};
-
-pub(super) fn revision(server: &Server) -> i64 {
-    let answer: Value =
-        serde_json::from_str(&ctl(server, &["get", "x", "-w", "json"])).expect("is JSON");
-    answer["header"]["revision"].as_i64().expect("is a number")
-}
+use crate::rig::{Server, ctl, has_all, revision, run, util};
 
 fn save(server: &Server, name: &str) -> String {
     let file = server.layout.dir.join(name).to_string_lossy().into_owned();

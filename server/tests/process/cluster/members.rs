@@ -44,7 +44,7 @@ impl Cluster {
         self.start_as(at, command.args(more));
     }
 
-    async fn put(&self, at: usize, key: &str) {
+    pub(crate) async fn put(&self, at: usize, key: &str) {
         let mut kv = KvClient::new(self.channel(at).await);
         let start = Instant::now();
         while let Err(status) = kv.put(put(key, "v")).await {

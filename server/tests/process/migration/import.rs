@@ -4,17 +4,19 @@
 //! 3.5 and 3.7 were killed before they had written much to their databases.
 
 use std::fs::{self, File};
-use std::io::Read;
+use std::io::{Read, Write};
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use holdfast_etcdfile::wal::Entry;
-use holdfast_etcdfile::{Database, Log, Member as EtcdMember, Plan, Writer};
+use holdfast_etcdfile::{Database, Log, Member as EtcdMember, Plan, RecordKey, State, Writer};
 use holdfast_storage::disk::rename_file;
 use prost::Message;
 use rustix::fs::{FlockOperation, flock};
 
-use crate::rig::{Server, binary, has_all, run};
+use crate::rig::{Server, binary, has_all, revision, run};
+use crate::storage::member_folder::unpack;
 
 const ROOT: [&str; 2] = ["--user", "root:secret"];
 const DATABASE: &str = "member/snap/db";
@@ -302,36 +304,76 @@ async fn a_transaction_that_etcd_may_have_refused_is_a_warning() {
     }
 }
 
-/// Adds a member to the database, as if it had always been there.
-fn add_member(file: &Path) {
+/// Writes a database again with a changed state. `bump` adds the record of `--bump-revision`.
+fn rewrite(file: &Path, bump: Option<i64>, change: impl FnOnce(&mut State)) {
     let bytes = fs::read(file).expect("is there");
     let database = Database::open(&bytes).expect("is sound");
     let mut state = database.state().expect("is sound");
-    state.members.push(EtcdMember {
-        id: 5,
-        name: "two".into(),
-        peer_urls: vec!["http://127.0.0.1:23801".into()],
-        ..EtcdMember::default()
-    });
-    let mut plan = Plan::new(&state).expect("is possible");
-    let mut records = database.records(0).expect("is sound");
+    change(&mut state);
+    let (mut records, mut all) = (database.records(0).expect("is sound"), Vec::new());
     while let Some(record) = records.next_record().expect("is sound") {
-        plan.record(record.key, record.value.len()).expect("they ascend");
+        all.push((record.key, record.value.to_vec()));
+    }
+    all.extend(bump.map(|main| (RecordKey { main, sub: 0, deleted: false }, Vec::new())));
+    let mut plan = Plan::new(&state).expect("is possible");
+    for (key, value) in &all {
+        plan.record(*key, value.len()).expect("they ascend");
     }
     let layout = plan.finish().expect("is possible");
     let mut writer = Writer::new(layout, Vec::new()).expect("a Vec takes everything");
-    let mut records = database.records(0).expect("is sound");
-    while let Some(record) = records.next_record().expect("is sound") {
-        writer.record(record.key, record.value).expect("it is planned");
+    for (key, value) in &all {
+        writer.record(*key, value).expect("it is planned");
     }
     fs::write(file, writer.finish().expect("is whole")).expect("is written");
+}
+
+/// Adds the member 5 to the database, as if it had always been there.
+fn add_member(file: &Path, port: u16) {
+    let (name, peer_urls) = ("two".into(), vec![format!("http://127.0.0.1:{port}")]);
+    let member = EtcdMember { id: 5, name, peer_urls, ..EtcdMember::default() };
+    rewrite(file, None, |state| state.members.push(member));
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
+async fn a_restore_of_etcdutl_is_raised_unless_etcdutl_has_bumped_it() {
+    // The snapshot of a cluster that has just raised its revision ends with the record of a bump.
+    for (bump, skipped, is_raised) in
+        [(None, None, true), (Some(5000), None, false), (Some(5000), Some(3..5000), true)]
+    {
+        let mut server = Server::prepare("import-bumped", &[]);
+        unpack("restored-by-etcd/alone", &server.layout.member_dir(0));
+        let file = server.layout.data_dir(0).join(DATABASE);
+        rewrite(&file, bump, |state| state.skipped.extend(skipped));
+        server.restart().await;
+        let found = revision(&server);
+        assert!(if is_raised { found > 1_000_000_000 } else { found == 5000 }, "{bump:?}: {found}");
+    }
+}
+
+#[tokio::test]
+async fn the_files_of_an_etcd_whose_cluster_works_are_not_forced() {
+    let (mut server, data_dir) = etcd("import-split", "3.7");
+    let peer = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    add_member(&data_dir.join(DATABASE), peer.local_addr().expect("it is bound").port());
+    std::thread::spawn(move || {
+        let cluster = 324_952_591_200_643_719_u64;
+        let page = r#"[{"id":5},{"id":3319814642761637952}]"#;
+        let head = format!("X-Etcd-Cluster-Id: {cluster:x}\r\nContent-Length: {}", page.len());
+        let (mut call, _) = peer.accept().expect("the member asks");
+        assert!(call.read(&mut [0; 1000]).expect("it sends a request") > 0);
+        write!(call, "HTTP/1.1 200 OK\r\n{head}\r\n\r\n{page}").expect("it waits");
+    });
+    server.layout.flags = vec!["--force-new-cluster".into()];
+    has_all(&server.refuses(), &["still works (members 5 answer)", "holdfast ctl takeover next"]);
+    assert!(data_dir.join(DATABASE).is_file(), "etcd's files stay");
 }
 
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn data_of_an_etcd_with_several_members_is_refused_with_migration_commands() {
     let (mut server, data_dir) = etcd("import-several", "3.7");
-    add_member(&data_dir.join(DATABASE));
+    add_member(&data_dir.join(DATABASE), 23801);
     let said = server.refuses();
     let new = format!("{}.holdfast", data_dir.display());
     has_all(&said, &["an etcd with 2 members", "--name one", "--name two", &new]);

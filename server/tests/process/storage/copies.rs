@@ -6,11 +6,14 @@ use std::path::{Path, PathBuf};
 
 use super::member_folder::{files, text};
 use crate::proto::etcdserverpb::KvClient;
-use crate::rig::{Cluster, Server, has_all, put, range, run, util};
+use crate::rig::{Cluster, Server, has_all, put, range, revision, run, util};
 
 type Backup = BTreeMap<PathBuf, Vec<u8>>;
 
 const ACCEPT: &str = "--accept-copy=";
+
+/// Only a raise passes this revision.
+const RAISED: i64 = 1_000_000_000;
 
 async fn write(kv: &mut KvClient, keys: std::ops::Range<u32>) {
     for nth in keys {
@@ -69,7 +72,7 @@ async fn copied_while_running(name: &str) -> (Server, Backup) {
 
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
-async fn the_copy_of_a_running_member_starts_and_names_its_revision() {
+async fn the_copy_of_a_running_member_starts_above_the_revisions_of_its_original() {
     let (mut server, backup) = copied_while_running("copy-running").await;
     unpack(&backup, false);
     has_all(
@@ -86,8 +89,32 @@ async fn the_copy_of_a_running_member_starts_and_names_its_revision() {
         &["revision 11"],
     );
     server.restart().await;
-    server.says("has started from a copy, and is now at revision 11").await;
     assert_eq!(count(server.kv().await).await, 10);
+    let raised = revision(&server);
+    assert!(raised > RAISED, "{raised}");
+    server.stop().await;
+    server.restart().await;
+    assert_eq!(revision(&server), raised, "a restart raises nothing");
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
+async fn a_whole_copy_keeps_its_revisions_only_if_it_was_stopped_and_is_not_forced() {
+    for (is_stopped, is_forced) in [(true, false), (true, true), (false, false)] {
+        let mut server = Server::start("copy-whole", &[]).await;
+        write(&mut server.kv().await, 0..10).await;
+        if is_stopped {
+            server.stop().await
+        } else {
+            server.kill()
+        }
+        unpack(&files(&server.layout.member_dir(0)), false);
+        server.layout.flags.extend(is_forced.then(|| "--force-new-cluster".to_owned()));
+        server.restart().await;
+        let found = revision(&server);
+        let is_right = if is_stopped && !is_forced { found == 11 } else { found > RAISED };
+        assert!(is_right, "stopped: {is_stopped}, forced: {is_forced}, revision: {found}");
+    }
 }
 
 #[tokio::test]
@@ -133,6 +160,7 @@ async fn a_backup_starts_among_later_files_and_keeps_them() {
         unpack(&backup, is_in_place);
         server.restart().await;
         assert_eq!(count(server.kv().await).await, 10);
+        assert!(revision(&server) > RAISED);
         let kept = files(&member);
         assert!(!later.is_empty());
         for (path, bytes) in later {
@@ -182,7 +210,7 @@ async fn a_copy_does_not_hide_a_gap_in_the_log() {
 
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
-async fn three_copies_of_running_members_elect_a_leader() {
+async fn three_copies_of_running_members_elect_a_leader_that_raises_the_revision() {
     let mut cluster = Cluster::with_flags("copy-three", 3, &[]);
     cluster.start_missing();
     cluster.wait_until_ready().await.expect("they answer");
@@ -199,9 +227,31 @@ async fn three_copies_of_running_members_elect_a_leader() {
         add_witness(backup, member);
         unpack(backup, false);
     }
+    // The first start of each copy is killed before it has a leader.
+    for at in 0..3 {
+        cluster.start(at);
+        cluster.says(at, "starts from a copy").await;
+        cluster.kill(at);
+    }
     cluster.start_missing();
     cluster.wait_until_ready().await.expect("they answer");
     assert_eq!(count(KvClient::new(cluster.channel(1).await)).await, 10);
+    let raised = cluster.revision(1).await;
+    assert!(raised > RAISED, "{raised}");
+
+    // One copy among intact peers has nothing to raise, also when it leads later.
+    let leader = cluster.leader().await.expect("one leads");
+    let [copied, other] = [1, 2].map(|step| (leader + step) % 3);
+    cluster.kill(copied);
+    unpack(&files(&members[copied]), false);
+    cluster.start(copied);
+    cluster.wait_until_ready().await.expect("they answer");
+    cluster.kill(other);
+    cluster.put(copied, "last").await;
+    cluster.kill(leader);
+    cluster.start(other);
+    cluster.put(copied, "leads").await;
+    assert!(cluster.revision(copied).await < raised + 100);
 }
 
 #[tokio::test]

@@ -26,7 +26,7 @@ pub(super) fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     below.collect()
 }
 
-pub(super) fn unpack(fixture: &str, into: &Path) {
+pub(crate) fn unpack(fixture: &str, into: &Path) {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(fixture);
     for (packed, bytes) in files(&folder) {
         let file = into.join(packed.strip_prefix(&folder).expect("is below")).with_extension("");

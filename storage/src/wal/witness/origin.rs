@@ -16,6 +16,7 @@ pub(super) const BYTES: usize = 56;
 const FORMAT: u32 = 1;
 const STOPPED: u64 = 1;
 const COPY: u64 = 2;
+const OUTDATED: u64 = 4;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::wal) struct Origin {
@@ -28,6 +29,8 @@ pub(in crate::wal) struct Origin {
     pub is_stopped: bool,
     /// The member has started from a copy, and has had no leader since.
     pub is_copy: bool,
+    /// The original of that copy may have gone on, and the revision has not been raised since.
+    pub may_be_outdated: bool,
 }
 
 impl Origin {
@@ -49,7 +52,9 @@ impl Origin {
         let mut writer = Writer { bytes: &mut bytes, at: 4 };
         writer.u32(FORMAT);
         writer.u64(self.writes);
-        writer.u64((u64::from(self.is_stopped) * STOPPED) | (u64::from(self.is_copy) * COPY));
+        let flags =
+            [(self.is_stopped, STOPPED), (self.is_copy, COPY), (self.may_be_outdated, OUTDATED)];
+        writer.u64(flags.map(|(is_set, flag)| u64::from(is_set) * flag).iter().sum());
         for FileId { inode, born_ns } in self.files.into_iter().flatten() {
             writer.u64(inode);
             writer.u64(born_ns);
@@ -67,7 +72,9 @@ impl Origin {
         let (writes, flags) = (reader.u64(), reader.u64());
         let files = [(); 2].map(|()| FileId { inode: reader.u64(), born_ns: reader.u64() });
         let files = Some(files).filter(|files| files[0] != FileId { inode: 0, born_ns: 0 });
-        Origin { writes, files, is_stopped: flags & STOPPED != 0, is_copy: flags & COPY != 0 }
+        let [is_stopped, is_copy, may_be_outdated] =
+            [STOPPED, COPY, OUTDATED].map(|flag| flags & flag != 0);
+        Origin { writes, files, is_stopped, is_copy, may_be_outdated }
     }
 }
 
@@ -81,8 +88,13 @@ mod tests {
 
     #[test]
     fn the_origin_is_valid_only_with_the_first_part_that_it_was_written_with() {
-        let origin =
-            Origin { writes: 7, files: files((1, 2), (3, 4)), is_stopped: true, is_copy: true };
+        let origin = Origin {
+            writes: 7,
+            files: files((1, 2), (3, 4)),
+            is_stopped: true,
+            is_copy: true,
+            may_be_outdated: true,
+        };
         assert_eq!(Origin::decode(&origin.encode(9), 9), origin);
         assert_eq!(Origin::decode(&origin.encode(9), 8), Origin::default());
         assert_eq!(

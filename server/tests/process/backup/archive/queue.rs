@@ -12,7 +12,7 @@ use holdfast_storage::disk::rename_file;
 use super::forced::accepting_flag;
 use super::{await_revision, restored};
 use crate::proto::etcdserverpb::KvClient;
-use crate::rig::{Cluster, Server, ctl, has_all, http_get, put, run, scratch, util};
+use crate::rig::{Cluster, Server, ctl, has_all, http_get, put, revision, run, scratch, util};
 
 pub(super) struct Place {
     pub url: String,
@@ -163,12 +163,14 @@ async fn a_forced_cluster_begins_a_timeline_however_late_it_reaches_the_archive(
     server.layout.flags.insert(0, accept);
     server.restart().await;
     put_all(&server, (0..40).map(|_| "new".to_owned())).await;
+    let last = revision(&server);
     server.stop().await;
     server.layout.flags.pop();
     place.come_back();
     server.restart().await;
-    place.awaits(41);
-    has_all(&place.list(), &["timeline 1:\nrevisions 1 to 11, ", "timeline 2:\nrevisions 41 to "]);
+    await_revision(&["--from", &place.url], last);
+    let second = format!("timeline 2:\nrevisions {last} to ");
+    has_all(&place.list(), &["timeline 1:\nrevisions 1 to 11, ", &second]);
 }
 
 #[tokio::test]

@@ -12,7 +12,7 @@ const FORCE: &[&str] = &["--force-new-cluster"];
 const ALL: &[usize] = &[0, 1, 2];
 
 impl Cluster {
-    async fn revision(&self, at: usize) -> i64 {
+    pub(crate) async fn revision(&self, at: usize) -> i64 {
         let answer = KvClient::new(self.channel(at).await).range(get("x")).await;
         answer.expect("it answers").into_inner().header.expect("it has a header").revision
     }

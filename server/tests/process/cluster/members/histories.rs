@@ -46,8 +46,9 @@ async fn an_old_copy_of_the_only_voter_stops_for_good_and_names_its_writes() {
     cluster.start_in(0, &[0], "new", &[]);
     cluster.put(0, "alone").await;
     cluster.put(0, "still alone").await;
+    let written = format!("has written revisions 3 to {} alone", cluster.revision(0).await);
     cluster.start_in(1, &[0, 1], "existing", &[]);
-    has_all(&cluster.ends(0, 1), &["is an old copy", "has written revisions 3 to 4 alone"]);
+    has_all(&cluster.ends(0, 1), &["is an old copy", &written]);
     cluster.kill(1);
     cluster.start_in(0, &[0], "new", &[]);
     has_all(&cluster.ends(0, 1), &["an earlier start has found"]);
