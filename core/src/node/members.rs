@@ -482,7 +482,7 @@ impl Members {
         &mut self,
         node: &NodeContext<'_>,
         view: &dyn View,
-        proposer: &Proposer,
+        proposer: &mut Proposer,
         raft: &mut Raft,
     ) -> Result<(), Fault> {
         let Some(own) = self.start else { return Ok(()) };
@@ -505,7 +505,12 @@ impl Members {
 
     /// On the leader, raises the cluster version to the lowest version among the started members. It does
     /// not wait for all members, because clients of a new cluster ask for the version first.
-    pub(super) fn decide_version(&mut self, view: &dyn View, proposer: &Proposer, raft: &mut Raft) {
+    pub(super) fn decide_version(
+        &mut self,
+        view: &dyn View,
+        proposer: &mut Proposer,
+        raft: &mut Raft,
+    ) {
         let leads = raft.role() == Role::Leader && !raft.is_installing();
         if !std::mem::take(&mut self.must_check_version) || !leads {
             return;

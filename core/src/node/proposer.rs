@@ -97,7 +97,8 @@ impl Proposer {
     }
 
     /// Proposes a command of this member's own, bypassing the queue. It is not retried if raft drops it.
-    pub fn propose_unqueued(&self, op: Op, raft: &mut Raft) {
+    pub fn propose_unqueued(&mut self, op: Op, raft: &mut Raft) {
+        self.raise_first(raft);
         raft.propose(self.dater.dated(&codec::encode_entry(&[self.own(op)]), raft));
     }
 
@@ -168,6 +169,7 @@ impl Proposer {
 
     /// Proposes a change of the members. Returns whether raft has accepted it.
     pub fn propose_change(&mut self, change: &Command, raft: &mut Raft) -> bool {
+        self.raise_first(raft);
         let data = codec::encode_entry(std::slice::from_ref(change));
         self.was_dropped = !raft.propose_change(data);
         !self.was_dropped

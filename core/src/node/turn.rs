@@ -108,7 +108,7 @@ impl Node {
         let node = NodeContext::new(now, &self.config, &self.raft);
         self.leadership.replace_leader(&node, &mut self.raft);
         self.leadership.move_if_wanted(now, &mut self.proposer, &mut self.raft, out);
-        self.members.decide_version(store, &self.proposer, &mut self.raft);
+        self.members.decide_version(store, &mut self.proposer, &mut self.raft);
         self.compact(store, out);
         self.full_disk_handler().follow_changes(now, out);
         self.release_writes(now);
@@ -300,7 +300,7 @@ impl Node {
             &mut self.proposer,
             &mut self.raft,
         );
-        self.members.publish_start(&node, store, &self.proposer, &mut self.raft)
+        self.members.publish_start(&node, store, &mut self.proposer, &mut self.raft)
     }
 
     /// Frees the memory of old log entries, and requests a checkpoint if unsaved values are old.

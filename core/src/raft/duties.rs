@@ -68,7 +68,7 @@ pub enum Condition {
     Withdrawn,
     /// It has not applied a committed change of the voters (`node/takeover/stall.rs`).
     MissesChange,
-    /// Its state was restored, and the revision is not raised yet (`node/proposer/raiser.rs`).
+    /// Its state was restored or copied, and the revision is not raised yet (`node/proposer/raiser.rs`).
     OwesRaise,
 }
 

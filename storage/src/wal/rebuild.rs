@@ -23,6 +23,7 @@ use holdfast_core::store::{Fault, FaultKind};
 
 use super::salvage::Salvage;
 use super::segment::{FOLDER, sequence_of};
+use super::witness::{Origin, Witness};
 use super::{NO_ROOM, Wal, WalIdentity, WalOptions};
 use crate::disk::{BLOCK, Buffer, Disk, DiskOp, FileName, read_what_is_left};
 use crate::numbers::{Reader, put_u32, put_u64};
@@ -78,9 +79,11 @@ impl Salvage {
         for (file, _) in files.into_iter().filter(|(file, _)| sequence_of(file).is_some()) {
             perform(disk, DiskOp::Remove { file })?;
         }
+        let noted = Witness::peek(disk, &identity).unwrap_or_default().1;
+        let may_be_outdated = self.is_copy || noted.are_outdated(Origin::files_on(disk));
         let (mut wal, mut ops) = (Wal::create(disk, identity, options)?, Vec::new());
         let origin = &mut wal.witness.origin;
-        (origin.is_copy, origin.may_be_outdated) = (self.is_copy, self.is_copy);
+        (origin.is_copy, origin.may_be_outdated) = (self.is_copy, may_be_outdated);
         wal.push_restart(after, self.hard_state, &mut ops);
         wal.perform_all(disk, ops)?;
         let mut rest = &self.entries[..];

@@ -211,8 +211,7 @@ impl Witness {
         let (birth, noted) = best.map(|best| (best.birth, best.origin)).unwrap_or_default();
         let files = Origin::files_on(disk);
         let is_copy = noted.is_copy || noted.is_moved(files);
-        // The copy of a stopped member has the same bytes as a directory that was only moved.
-        let may_be_outdated = noted.may_be_outdated || noted.is_moved(files) && !noted.is_stopped;
+        let may_be_outdated = noted.are_outdated(files);
         let origin = Origin { files, is_stopped: false, is_copy, may_be_outdated, ..noted };
         // If no copy is valid, treat the file as empty, so that the next write writes both copies.
         let len = Some(if best.is_some() { *len } else { 0 });

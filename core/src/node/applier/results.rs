@@ -170,6 +170,9 @@ impl Node {
         }
         if matches!(command.op, Op::Raise(_)) {
             self.proposer.find_owed_raise(*store);
+            if at.index > self.replayed {
+                self.proposer.set_raise_of_copy(None);
+            }
             // The last release cannot apply this entry, but can take a checkpoint that includes it.
             self.checkpoints.wanted_entry = self.checkpoints.wanted_entry.max(at.index);
             let (revision, before) = (applied.revision, self.applier.published().revision);

@@ -2,15 +2,15 @@
 //! ([`crate::machine::raise`]).
 //!
 //! Laws:
-//!  1. A leader that owes a raise appends it before any command of a client, and before the entry
-//!     with which a member becomes ready. So no client sees the state without the raise.
-//!  2. A copy owes the raise until a command of its present run is committed. By law 1, the leader that
-//!     has appended this command has raised before it, or owed nothing. So one copy among intact peers
-//!     raises nothing, unless it is elected first.
-//!  3. A copy owes nothing beside a member that cannot apply the raise.
+//!  1. A leader that owes a raise appends it before any other command, such as the one with which a
+//!     member becomes ready. So no client sees the state without the raise.
+//!  2. A copy owes the raise until a new raise, or a command of its present run, is committed. By law 1,
+//!     the leader that has appended this command has raised before it, or owed nothing. So one copy among
+//!     intact peers raises nothing, unless it is elected first.
+//!  3. A copy owes nothing once a member has connected that cannot apply the raise.
 //!
-//! Worked example: n1 appends the raise in t2 and fails. n2 has not applied that entry, and appends
-//! another raise in t3. Only the first of them that is committed has an effect.
+//! Worked example: after a restore, n1 appends the raise in t2 and fails. n2 has not applied that entry,
+//! and appends another raise in t3. Only the first of them that is committed has an effect.
 
 use super::Proposer;
 use crate::api::request::{Op, Raise};
@@ -37,7 +37,7 @@ impl Proposer {
     }
 
     pub fn owes_raise(&self) -> bool {
-        self.raiser.owed.is_some()
+        self.raiser.owed.or(self.raiser.of_copy).is_some()
     }
 
     pub fn set_raise_of_copy(&mut self, raise: Option<Raise>) {

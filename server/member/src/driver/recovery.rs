@@ -97,7 +97,12 @@ pub fn boot(disk: Arc<dyn Disk>, config: &BootConfig, now: Instant) -> Result<Bo
     wal.keep_birth(&*disk, engine.birth())?;
     let (checkpoint, _) = engine.checkpoint();
     let kept = wal.kept(checkpoint.at.index);
-    let (raise, raise_of_copy) = raises(config, &*disk, &engine, &wal, &recovered);
+    let is_outdated = copy.is_some() || wal.may_be_outdated();
+    let needed = (config.force_new || is_outdated).then(|| {
+        raise_if_needed(config, &*disk, &engine, &recovered, is_outdated || wal.is_copy())
+    });
+    let [raise, raise_of_copy] =
+        [config.force_new, is_outdated].map(|applies| needed.flatten().filter(|_| applies));
     let boot = Boot {
         checkpoint,
         hard_state: recovered.hard_state,
@@ -128,29 +133,24 @@ pub fn boot(disk: Arc<dyn Disk>, config: &BootConfig, now: Instant) -> Result<Bo
     Ok(Booted { node, wal, engine, disk, member, incarnation, notes })
 }
 
-/// The raise of the revision for a forced start, and the one that a copy owes.
-fn raises(
+/// The raise of the revision for a forced start or a copy. Only the sole voter with its whole log needs
+/// none, because it knows every revision that clients can have seen.
+fn raise_if_needed(
     config: &BootConfig,
     disk: &dyn Disk,
     engine: &Engine,
-    wal: &Wal,
     log: &RecoveredLog,
-) -> (Option<Raise>, Option<Raise>) {
-    if !config.force_new && !wal.may_be_outdated() {
-        return (None, None);
-    }
+    is_copy: bool,
+) -> Option<Raise> {
     let stored = machine::membership(&engine.snapshot());
     let known = known_members::with_log(stored, disk, engine.birth(), &log.entries);
     let voters = Vec::from_iter(known.voters().map(|voter| voter.id));
-    // Only the sole voter with its whole log knows every revision that clients can have seen.
     let may_lack_writes = voters != [config.member]
         || log.notes.iter().any(|note| matches!(note, RecoveryNote::GivenUp { .. }))
-        || wal.is_copy()
-        || wal.may_be_outdated()
+        || is_copy
         || old_copy::is_marked(disk).unwrap_or(true);
     let doubtful = raise::doubtful(config.member, voters.len(), log.hard_state, &log.entries);
-    let raise = Raise { doubtful, ..config.raise };
-    ((config.force_new && may_lack_writes).then_some(raise), wal.may_be_outdated().then_some(raise))
+    may_lack_writes.then_some(Raise { doubtful, ..config.raise })
 }
 
 /// Repairs the log in a copied data directory, as a start with `--force-new-cluster` does, so that

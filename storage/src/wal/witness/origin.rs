@@ -46,6 +46,12 @@ impl Origin {
         self.files.zip(found).is_some_and(differ)
     }
 
+    /// Whether the files that were `found` may be outdated. The copy of a stopped member has the same
+    /// bytes as a directory that was only moved, so it does not count.
+    pub fn are_outdated(&self, found: Option<[FileId; 2]>) -> bool {
+        self.may_be_outdated || self.is_moved(found) && !self.is_stopped
+    }
+
     /// Encodes this part. It includes `first`, the checksum of the first part, to bind the two together.
     pub(super) fn encode(&self, first: u32) -> [u8; BYTES] {
         let mut bytes = [0; BYTES];
