@@ -374,6 +374,10 @@ fn remove_log(disk: &dyn Disk) -> std::io::Result<()> {
     files.try_for_each(|(file, _)| disk.perform(DiskOp::Remove { file }).map(drop))
 }
 
+fn raise_above(archived: Revision) -> Raise {
+    Raise { archived, unix_ms: wall_clock().0, ..Raise::default() }
+}
+
 fn member_config(
     config: &Config,
     disk: &dyn Disk,
@@ -384,7 +388,6 @@ fn member_config(
     let budget = Budget::of(config);
     let entropy = |error| Fault::system("cannot draw random numbers", "/dev/urandom", error);
     let MemberIdentity { member, cluster, genesis, members } = identity;
-    let archived = forced_above.unwrap_or_default();
     if forced_above.is_some() {
         info!(member_id = %identity::Hex(member.0), "forcing restart member");
     }
@@ -407,7 +410,7 @@ fn member_config(
             seed,
             genesis,
             force_new: forced_above.is_some(),
-            raise: Raise { archived, unix_ms: wall_clock().0, ..Raise::default() },
+            raise: raise_above(forced_above.unwrap_or_default()),
             accepted_copy: config.accepted_copy,
             archives: config.archive.is_some(),
             advertised: Some(advertised.clone()),
