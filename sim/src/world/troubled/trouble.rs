@@ -15,9 +15,6 @@ use crate::world::scenario::{PATIENCE, Verdict};
 /// Longer than any run.
 const DOWN: Duration = Duration::from_secs(100_000);
 
-/// A disk that has taken this long for a write may still be only slow.
-const ONLY_SLOW: Duration = Duration::from_secs(2);
-
 /// This many bytes of puts are more than a member's log can take without growing.
 const FILLING_BYTES_MAX: usize = 4 << 20;
 
@@ -55,7 +52,8 @@ impl Run {
             Trouble::Stalled => {
                 world.cluster[member].is_disk_hung = true;
                 self.try_put(writer, 1);
-                self.pause(ONLY_SLOW);
+                // Until a request times out, the disk may be only slow.
+                self.pause(self.scenario.world.cx.config.limits.request_timeout);
             }
             Trouble::LacksState => return self.lose_state(member),
             Trouble::Dead => world.faults().crash(member, false, DOWN),
