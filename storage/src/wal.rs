@@ -55,6 +55,7 @@ mod batch;
 mod files;
 mod inspect;
 mod lost_files;
+mod pace;
 mod pending;
 mod pipeline;
 mod read;
@@ -263,6 +264,7 @@ pub struct Wal {
     /// The number and the name of the file written last, so that the name is formatted only once.
     named: Option<(u64, FileName)>,
     flights: VecDeque<Flight>,
+    pace: pace::Pace,
     orders: BTreeMap<u64, Purpose>,
     /// Writes that the disk had no room for, with the numbers of their operations.
     refused: Vec<(u64, DiskOp)>,
@@ -396,6 +398,7 @@ impl Wal {
             next_seq: WalSeq(1),
             hard_state: HardState::default(),
             sealed: false,
+            pace: pace::Pace::default(),
             bodies: Vec::new(),
             blocks: Vec::new(),
             starting: true,
@@ -573,8 +576,14 @@ impl Wal {
     /// that the last batches were durable.
     pub fn tick(&mut self, ops: &mut Vec<(Token, DiskOp)>) {
         self.spares.tick();
+        self.pace.tick(self.durable, self.next_number - 1);
         self.retry(ops);
-        self.witness(ops);
+        // Later entries already wait for several flushes, and a new vote will write the witness anyway.
+        let is_crowded =
+            self.durable < self.pace.last_of_crowd || self.witness.lacks_vote(&self.hard_state);
+        if !(self.pace.is_slow && is_crowded) {
+            self.witness(ops);
+        }
         self.seal(ops);
     }
 
@@ -626,8 +635,8 @@ impl Wal {
         self.spans.first().filter(|_| self.restart.is_none())
     }
 
-    /// The bytes of appends that wait for the pipeline or for space on the disk. Callers should
-    /// stop proposing well before 256 MiB, where the log stops.
+    /// The bytes of appends that wait for the pipeline or for space on the disk. The core
+    /// stops adding entries well before 256 MiB, where the log stops.
     pub fn queued_bytes(&self) -> usize {
         self.queue_bytes
     }

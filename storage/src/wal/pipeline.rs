@@ -5,7 +5,7 @@
 //! files.
 //!
 //! Laws:
-//!  1. At most `depth` batches are in flight.
+//!  1. At most `depth` batches are in flight, and fewer on a slow disk ([`pace`](super::pace)).
 //!  2. A batch settles when it and all earlier batches are written and synced. Also, the
 //!     [`witness`](super::witness) (the file `wal/end`) must name a batch of its segment, and have
 //!     its term and vote. Law 4 adds a condition.
@@ -53,7 +53,8 @@ impl Wal {
         if self.fault.is_some() {
             return;
         }
-        while self.flights.len() < self.options.depth && !self.must_write_first() {
+        let depth = if self.pace.is_slow { 1 } else { self.options.depth };
+        while self.flights.len() < depth && !self.must_write_first() {
             let Some(pending) = self.queue.front() else { break };
             let bytes = extent(pending.buffer.len());
             let mut describe = None;

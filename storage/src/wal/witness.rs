@@ -30,6 +30,7 @@ mod origin;
 use std::cell::Cell;
 use std::io;
 
+use holdfast_core::entry::HardState;
 use holdfast_core::id::{ClusterId, Index, MemberId, Term, WalSeq};
 use holdfast_core::store::{Fault, FaultKind};
 
@@ -293,6 +294,10 @@ impl Witness {
     /// the same term and vote (laws 2 and 5). `first_number` is the first batch of that segment.
     pub(super) fn allows(&self, batch: &Reached, first_number: u64) -> bool {
         self.covers(first_number) && self.named.vote == batch.vote
+    }
+
+    pub(super) fn lacks_vote(&self, state: &HardState) -> bool {
+        self.named.vote != Some((state.term, state.vote))
     }
 
     /// The number of writes by this process. `None` while a write is running, and until both copies
