@@ -311,7 +311,7 @@ impl Node {
                 self.raft.unreachable(peer);
             }
             Input::Synced { seq } => {
-                self.appends.synced(seq);
+                self.appends.synced(now, seq);
                 let released = self.raft.synced(seq);
                 self.send(released, out);
             }

@@ -30,7 +30,7 @@
 //! Only `raft/raw.rs` can reach the inner fields of the crate.
 //! `raft/reads.rs` has the rules for read indexes, and `raft/older_copy.rs` those for a member that
 //! has lost entries. `fencing/proofs.rs` compares logs by their content. `raft/fitness.rs` decides which
-//! members work. `node/leadership.rs` says what happens when the leader fails.
+//! members work, and `raft/slow_disks.rs` what waits for a flush. `node/leadership.rs` says what happens when the leader fails.
 //!
 //! Leaves out the meaning of entries, and the requests that wait for them; see [`crate::node`].
 
@@ -61,6 +61,7 @@ mod raw;
 mod read_requests;
 pub mod reads;
 mod repair;
+mod slow_disks;
 mod validation;
 
 use fitness::Fitness;
@@ -68,6 +69,7 @@ use log::Log;
 use older_copy::OlderCopies;
 use raw::Raw;
 use read_requests::ReadRequests;
+use slow_disks::SlowDisks;
 pub(crate) use validation::is_possible;
 
 /// The recovered checkpoint and log, for [`Raft`].
@@ -85,13 +87,13 @@ pub struct Boot {
     pub force_new: bool,
 }
 
-/// A `Ready` whose log batch `seq` is not durable yet. Once that batch is durable, `term` is
+/// A `Ready` whose log batch `seq` is not durable yet. Once that batch is durable, `vote` is
 /// durable too, and `messages` may be sent.
 #[derive(Debug)]
 struct UnsyncedReady {
     number: u64,
     seq: WalSeq,
-    term: Term,
+    vote: (Term, Option<MemberId>),
     messages: Vec<RaftMessage>,
 }
 
@@ -115,7 +117,8 @@ pub struct Raft {
     seen: (StateRole, Term, Option<MemberId>),
     waiting: VecDeque<UnsyncedReady>,
     synced: WalSeq,
-    durable_term: Term,
+    /// The term and the vote that the disk has.
+    durable_vote: (Term, Option<MemberId>),
     installing: Option<Installing>,
     /// The conditions that the node has set.
     conditions: Conditions,
@@ -124,6 +127,7 @@ pub struct Raft {
     lineage: Option<Lineage>,
     older_copies: OlderCopies,
     fitness: Fitness,
+    slow_disks: SlowDisks,
     change_to_pair: membership::ChangeToPair,
     stand_aside: membership::StandAside,
     read_requests: ReadRequests,
@@ -166,7 +170,7 @@ impl Raft {
             commit: boot.hard_state.commit.0.clamp(at.index.0, last.index.0),
             ..Default::default()
         };
-        let durable_term = Term(hard_state.term);
+        let durable_vote = (Term(hard_state.term), boot.hard_state.vote);
         let entries = boot.entries.into_iter().map(message::entry_to_raft).collect();
         let log = Log::new(boot.checkpoint, hard_state, entries);
         let raw = Raw::new(&config, log)
@@ -179,13 +183,14 @@ impl Raft {
             seen: (StateRole::Follower, Term(0), None),
             waiting: VecDeque::new(),
             synced: boot.last_seq,
-            durable_term,
+            durable_vote,
             installing: None,
             conditions: Conditions::default(),
             least_candidate: Position::default(),
             lineage: None,
             older_copies: OlderCopies::default(),
             fitness: Fitness::default(),
+            slow_disks: SlowDisks::new(limits),
             change_to_pair: membership::ChangeToPair::default(),
             stand_aside: membership::StandAside::default(),
             read_requests: ReadRequests::default(),
@@ -217,7 +222,8 @@ impl Raft {
         self.tick_fitness();
         let alone = self.raw.has_one_voter() && self.role() != Role::Leader;
         let early = alone && (!self.waiting.is_empty() || self.is_appending());
-        if self.may(Duty::TakePart) && !early && !self.must_not_campaign() {
+        let waits = self.waits_for_disks();
+        if self.may(Duty::TakePart) && !early && !waits && !self.must_not_campaign() {
             self.call(|raw| raw.tick());
         }
     }
@@ -303,7 +309,7 @@ impl Raft {
         assert_eq!(pending.meta.at, meta.at, "one install is under way at a time");
         self.log_mut().restart(meta);
         self.waiting.clear();
-        self.durable_term = self.term();
+        self.durable_vote = self.own_vote();
         self.call(|raw| raw.on_persist_ready(pending.number));
         self.raw.advance_apply_to(meta.at.index);
         self.forget_durable_tail();
@@ -330,7 +336,7 @@ impl Raft {
         while self.waiting.front().is_some_and(|waiting| waiting.seq <= seq) {
             let waiting = self.waiting.pop_front().expect("there is a front");
             released.extend(waiting.messages);
-            self.durable_term = waiting.term;
+            self.durable_vote = waiting.vote;
             number = Some(waiting.number);
         }
         if let Some(number) = number {
@@ -363,8 +369,7 @@ impl Raft {
             self.installing = Some(Installing { number, meta, messages });
             return Vec::new();
         }
-        let term = self.term();
-        self.waiting.push_back(UnsyncedReady { number, seq, term, messages });
+        self.waiting.push_back(UnsyncedReady { number, seq, vote: self.own_vote(), messages });
         self.synced(self.synced)
     }
 
@@ -471,7 +476,7 @@ impl Raft {
     /// others for their votes only after that. The only voter asks nobody, so it can lead in a term
     /// that is not durable yet.
     pub fn is_term_durable(&self) -> bool {
-        self.durable_term == self.term()
+        self.durable_vote.0 == self.term()
     }
 
     pub fn role(&self) -> Role {

@@ -11,7 +11,7 @@
 //! ```text
 //! cluster N [checkpoint=N] [catchup=N] [cache=BYTES] [timeout=MS] [strict=0] [tell=1]
 //!         [quota=BYTES] [sticky=1] [slice=KEYS] [note=SECONDS] [spacing=MS] [large=COMMANDS]
-//!         [unsaved=BYTES] [etcds=N]
+//!         [unsaved=BYTES] [etcds=N] [entry=BYTES] [window=APPENDS]
 //!                            a new cluster; the first command of a script
 //!                            with `etcds` it is mixed, and its last N members greet as etcds
 //! caught-up n1               n1 hears that the etcds have applied its revocations

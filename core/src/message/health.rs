@@ -6,7 +6,7 @@
 
 use crate::api::withdrawal::Trouble;
 use crate::fencing::lineage::Point;
-use crate::id::Index;
+use crate::id::{Index, MemberId, Term};
 
 /// A report, a question or an answer. Each may be lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +33,11 @@ pub enum HealthNote {
     },
     IsWhole {
         number: u64,
+    },
+    /// The sender has voted, and is still saving its vote.
+    SavesVote {
+        term: Term,
+        candidate: MemberId,
     },
 }
 

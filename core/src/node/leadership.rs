@@ -10,8 +10,8 @@
 //! gone, the followers wait for their election timeouts. Only the beginning of an election changes,
 //! so all guarantees of Raft hold. `proposer/in_flight.rs` says what clients notice.
 //!
-//! A leader whose flush takes longer than half an election timeout offers the leadership to a
-//! member with a faster disk, at most once in ten election timeouts.
+//! A leader offers the leadership if the others commit its entries much sooner than its own disk
+//! flushes them. If a majority needs a slow disk anyway, an election would only add more flushes.
 //!
 //! Laws:
 //!  1. The voters ask for votes one after the other, in the order of their ids, so that the votes
@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use super::NodeContext;
 use super::proposer::Proposer;
-use super::ready::appends::Appended;
+use super::ready::appends::Lag;
 use crate::api::status::Role;
 use crate::id::{MemberId, Term};
 use crate::node::fact::Fact;
@@ -45,6 +45,8 @@ pub(super) struct Leadership {
     lost: Option<Instant>,
     /// When a leader with a slow disk may next offer the leadership.
     next_offer: Instant,
+    /// Until then, only a disk that seems to hang causes another offer.
+    reluctant_until: Instant,
     /// The leader's process has ended, and no other leader is known yet.
     succession: Option<Succession>,
     /// The voter to which a client wants to move the leadership, and the deadline for that voter to
@@ -71,6 +73,10 @@ const TURN_LEAST: Duration = Duration::from_millis(30);
 /// noticed yet that the leader has ended.
 const RETRY_LEAST: Duration = Duration::from_millis(20);
 
+/// A leader's disk is slow if it takes this many times as long as the others. Queues make equal disks
+/// differ by a factor of up to four.
+const SLOW_FACTOR: u32 = 5;
+
 impl Leadership {
     pub fn new(now: Instant) -> Leadership {
         Leadership {
@@ -78,6 +84,7 @@ impl Leadership {
             leader: None,
             lost: None,
             next_offer: now,
+            reluctant_until: now,
             succession: None,
             wanted_heir: None,
         }
@@ -174,25 +181,33 @@ impl Leadership {
         }
     }
 
-    /// If this leader's disk is slow, offers the leadership to another member before the others
-    /// depose it. That member must already have flushed `oldest`, the leader's oldest unflushed log
-    /// batch. Otherwise its disk is no faster. There is at most one offer in ten election timeouts.
-    /// Returns the member that gets the offer.
+    pub fn end_succession(&mut self) {
+        self.succession = None;
+    }
+
+    /// If this leader's disk is slow or hangs, offers the leadership to a member that has flushed the
+    /// batch of `lag`. Returns that member. Called once per heartbeat.
     pub fn offer(
         &mut self,
         node: &NodeContext<'_>,
-        oldest: &Appended,
+        lag: Option<Lag>,
         proposer: &mut Proposer,
         raft: &mut Raft,
     ) -> Option<MemberId> {
         let (now, timeout) = (node.now, node.limits.election_timeout);
-        let is_slow = now.since(oldest.since) > timeout / 2;
-        if node.role != Role::Leader || !is_slow || now < self.next_offer {
+        if raft.is_handing_over() {
+            // If this attempt fails, the writes that it has held back go first.
+            self.next_offer = now + timeout;
+        }
+        let lag = lag.filter(|_| node.role == Role::Leader && now >= self.next_offer)?;
+        let least = if now < self.reluctant_until { timeout * 2 } else { timeout / 2 };
+        let patience = (lag.others_took * SLOW_FACTOR).max(least).min(node.limits.request_timeout);
+        if lag.waited <= patience {
             return None;
         }
         proposer.propose_gathered(raft);
-        let to = raft.hand_over(oldest.last.index, &[])?;
-        self.next_offer = now + timeout * 10;
+        let to = raft.hand_over(lag.last, &[])?;
+        self.reluctant_until = now + timeout * 10;
         Some(to)
     }
 }

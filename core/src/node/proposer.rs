@@ -127,7 +127,7 @@ impl Proposer {
     /// Proposes the commands that followers have forwarded. This is also done before this member
     /// gives up the leadership, because they would be lost otherwise.
     pub fn propose_gathered(&mut self, raft: &mut Raft) {
-        if raft.awaits_change() {
+        if raft.awaits_change() || raft.is_handing_over() {
             return;
         }
         self.raise_first(raft);
@@ -229,15 +229,16 @@ impl Proposer {
 
     /// The state of the proposals, for the plan of a turn.
     pub fn state(&self, appends: &Appends, raft: &Raft, limits: &Limits) -> Proposals {
-        let (durable, commit) = (appends.durable().index, raft.commit());
+        let commit = raft.commit();
         Proposals {
             are_waiting: !self.queue.is_empty() || !self.gathering.is_empty(),
             are_forwarded: !self.gathering.is_empty(),
             was_dropped: self.was_dropped,
-            await_change: raft.awaits_change(),
+            await_change: raft.awaits_change() || raft.is_handing_over(),
             can_join: raft.is_appending(),
-            is_disk_busy: appends.in_flight() >= limits.batches_in_flight_max as u64,
-            next_batch: self.gathering.next_from(durable, commit, self.queue.len(), limits),
+            is_disk_busy: appends.in_flight() >= limits.batches_in_flight_max as u64
+                && !appends.is_slow(limits),
+            next_batch: self.gathering.next_from(appends, commit, self.queue.len(), limits),
         }
     }
 }

@@ -28,7 +28,7 @@ impl Node {
         let mut at_once = self.outgoing(ready.take_messages(), out);
         let persisted = self.outgoing(ready.take_persisted_messages(), out);
         let (asks, mut after_sync): (Vec<_>, Vec<_>) =
-            persisted.into_iter().partition(promises_nothing);
+            persisted.into_iter().partition(|message| self.raft.promises_nothing(message));
         if !self.raft.is_term_durable() {
             // Hold all messages back: a sole voter leads before its term is durable. After a power
             // failure it could reuse the term, and write other entries at indexes that its learners
@@ -65,6 +65,10 @@ impl Node {
             self.proposer.batch_leaves(now, last.at.index);
         }
         out.effects.push(Effect::Append(self.appends.order(now, hard_state, entries)));
+        if self.appends.is_slow(&self.config.limits) {
+            // The next member's turn to campaign comes before the next heartbeat.
+            self.tell_of_vote(out);
+        }
     }
 
     /// Converts messages for the network. Appends to the same member are joined up to the size
@@ -105,11 +109,4 @@ impl Node {
         }
         outgoing
     }
-}
-
-/// Whether a message may leave before the sender's log is durable. The crate holds back all
-/// messages of a follower. But proposals and read requests say nothing about the log, and holding
-/// them would make clients wait for the follower's disk as well as the leader's.
-fn promises_nothing(message: &RaftMessage) -> bool {
-    matches!(message.kind, RaftKind::Propose | RaftKind::ReadIndex)
 }

@@ -245,6 +245,7 @@ impl Node {
         let node = NodeContext::new(now, &self.config, &self.raft);
         self.raft.stand_aside_if_refused(self.fencing.disputes.is_removal_known_to_a_voter(&node));
         self.raft.tick();
+        self.tell_of_vote(out);
         self.proposer.tick();
         self.proposer.dater.tick(&mut self.raft);
         self.fencing.tick(&node, |peer| self.members.is_removed(peer), &mut self.raft);
@@ -282,12 +283,10 @@ impl Node {
         if self.may(Duty::RecordTimes) {
             self.leases.note(&node, &mut self.proposer);
         }
-        if let Some(oldest) = self.appends.oldest() {
-            let (proposer, raft) = (&mut self.proposer, &mut self.raft);
-            if let Some(to) = self.leadership.offer(&node, oldest, proposer, raft) {
-                out.facts.push(Fact::LeadershipOffered { to, term: self.raft.term() });
-            }
-        }
+        let lag = self.appends.lag(now, self.raft.commit()).or(self.lag_of_checkpoint(now));
+        let node = NodeContext::new(now, &self.config, &self.raft);
+        let heir = self.leadership.offer(&node, lag, &mut self.proposer, &mut self.raft);
+        out.facts.extend(heir.map(|to| Fact::LeadershipOffered { to, term: self.raft.term() }));
         let node = NodeContext::new(now, &self.config, &self.raft);
         self.leases.send_questions(&node, &mut self.reads, out);
         if !self.may(Duty::ManageMembers) {

@@ -8,9 +8,9 @@
 //! answers, so a full voter still acknowledges deletes.
 //!
 //! Laws:
-//!  1. A peer works if it reports no trouble other than catching up, and if it *keeps up*: within
-//!     the last election timeout it has acknowledged new entries, or has answered that it has all
-//!     committed entries. Only the leader knows that.
+//!  1. A peer works if it reports no trouble other than catching up, and if it *keeps up*. It has then
+//!     answered within the last election timeout. Within half a request timeout, it has also acknowledged
+//!     new entries, or has answered that it has all committed ones. Only the leader knows that.
 //!  2. A peer's report is valid for an election timeout, or until its connection ends.
 //!  3. A leader sends a peer no entries while the peer reports that it drops them. The crate would
 //!     send them again for each answer to a heartbeat, and each linearizable read causes a heartbeat.
@@ -32,11 +32,18 @@ pub(super) struct Fitness {
     ticks: usize,
     /// The last term in which this member has led, and its first tick as the leader.
     led_since: (Term, usize),
-    /// The term and the tick at which each peer has last kept up.
-    kept_up: BTreeMap<MemberId, (Term, usize)>,
+    kept_up: BTreeMap<MemberId, KeptUp>,
     troubles: BTreeMap<MemberId, (Trouble, usize)>,
     /// For each peer that drops entries, the tick at which it last reported that.
     paused: BTreeMap<MemberId, usize>,
+}
+
+/// The ticks of a peer's last answers in one term.
+#[derive(Debug)]
+struct KeptUp {
+    term: Term,
+    answered: usize,
+    acknowledged: usize,
 }
 
 impl Raft {
@@ -48,7 +55,7 @@ impl Raft {
     pub(crate) fn keeps_up(&self, member: MemberId) -> bool {
         let last = self.fitness.kept_up.get(&member);
         member == self.raw.id()
-            || last.is_some_and(|(term, _)| *term == self.term() && self.role() == Role::Leader)
+            || last.is_some_and(|last| last.term == self.term() && self.role() == Role::Leader)
     }
 
     /// The trouble that a member has reported. It may be this member.
@@ -96,8 +103,11 @@ impl Raft {
     /// Records a peer's answer in this leader's term. `before` is the peer's previous match index.
     pub(super) fn note_answer(&mut self, peer: MemberId, before: Index) {
         let least = before.next().min(self.commit()).max(Index(1));
+        let (term, now) = (self.term(), self.fitness.ticks);
         if self.matched(peer) >= Some(least) {
-            self.fitness.kept_up.insert(peer, (self.term(), self.fitness.ticks));
+            self.fitness.kept_up.insert(peer, KeptUp { term, answered: now, acknowledged: now });
+        } else if let Some(last) = self.fitness.kept_up.get_mut(&peer) {
+            last.answered = now;
         }
     }
 
@@ -106,7 +116,7 @@ impl Raft {
         self.fitness.troubles.remove(&peer);
     }
 
-    /// Forgets what is older than an election timeout.
+    /// Forgets the answers and the reports that are too old (laws 1 and 2).
     pub(super) fn tick_fitness(&mut self) {
         let (term, leads, timeout) =
             (self.term(), self.role() == Role::Leader, self.election_ticks);
@@ -116,7 +126,10 @@ impl Raft {
         if leads && fitness.led_since.0 != term {
             fitness.led_since = (term, now);
         }
-        fitness.kept_up.retain(|_, (_, at)| now - *at <= timeout);
+        let slowest = self.slow_disks.batch_ticks_max().max(timeout);
+        fitness
+            .kept_up
+            .retain(|_, it| now - it.answered <= timeout && now - it.acknowledged <= slowest);
         fitness.troubles.retain(|_, (_, at)| now - *at <= timeout);
         let outdated = fitness.paused.iter().filter(|(_, at)| now - **at > timeout);
         for peer in outdated.map(|(peer, _)| *peer).collect::<Vec<_>>() {

@@ -167,7 +167,7 @@ impl Raft {
     }
 
     pub fn is_handing_over(&self) -> bool {
-        self.raw.is_handing_over()
+        self.raw.heir().is_some()
     }
 
     /// Ends the leadership of a leader that was removed. It first hands over to a voter whose log

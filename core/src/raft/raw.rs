@@ -6,7 +6,7 @@
 //! | `randomized_election_timeout` | `set_timeout` | The crate draws it from a thread-local generator, so runs could not be repeated. |
 //! | the role, by `become_follower` | `become_follower` | A removed leader must step down. A follower whose leader has ended must grant votes at once. |
 //! | `leader_id` | `forget_leader` | The crate takes the sender of any snapshot for the leader. It forgets a silent leader only by campaigning. |
-//! | `election_elapsed` | `set_elapsed` | The crate has no voter that votes and never campaigns. |
+//! | `election_elapsed` | `set_elapsed` | The crate has no voter that votes and never campaigns. Its timers also run during flushes. |
 //! | `recent_active` of a peer | `set_active` | The crate notices a peer only when a message is complete. |
 //! | `vote` | `vote_for_leader` | A member that has lost entries may have lost its vote of this term, too. |
 //! | `matched`, `next_idx` and `state` of a peer | `lower_matched` | The crate assumes that no member loses an acknowledged entry. |
@@ -40,12 +40,14 @@ use crate::id::{Index, MemberId, Position, Term};
 
 mod commit_notices;
 mod resending;
+mod windows;
 
 /// A dummy `pending_snapshot` index that pauses a peer. No acknowledgement reaches this index, so
 /// only [`Raw::resume`] ends the pause.
 const PAUSED: u64 = u64::MAX;
 
-pub(super) struct Raw(RawNode<Log>);
+/// The crate's node, and the followers with a wide window (`raw/windows.rs`).
+pub(super) struct Raw(RawNode<Log>, Vec<u64>);
 
 /// What a leader knows of a member's log.
 #[derive(Clone, Copy)]
@@ -57,7 +59,8 @@ pub(super) struct Progress {
 /// Calls of the crate's documented interface.
 impl Raw {
     pub fn new(config: &Config, log: Log) -> raft::Result<Raw> {
-        RawNode::new(config, log, &slog::Logger::root(slog::Discard, slog::o!())).map(Raw)
+        let node = RawNode::new(config, log, &slog::Logger::root(slog::Discard, slog::o!()))?;
+        Ok(Raw(node, Vec::new()))
     }
 
     pub fn tick(&mut self) {
@@ -69,6 +72,7 @@ impl Raw {
             eraftpb::MessageType::MsgHeartbeatResponse => self.step_heartbeat_response(message),
             eraftpb::MessageType::MsgAppendResponse => self.step_append_response(message),
             eraftpb::MessageType::MsgAppend => self.step_append(message),
+            eraftpb::MessageType::MsgPropose => self.step_proposal(message),
             _ => self.0.step(message),
         }
     }
@@ -253,8 +257,9 @@ impl Raw {
         Index(self.0.raft.pending_conf_index)
     }
 
-    pub fn is_handing_over(&self) -> bool {
-        self.0.raft.lead_transferee.is_some()
+    /// The member to which this leader hands over.
+    pub fn heir(&self) -> Option<MemberId> {
+        self.0.raft.lead_transferee.map(MemberId)
     }
 
     pub fn has_one_voter(&self) -> bool {

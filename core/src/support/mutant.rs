@@ -188,6 +188,8 @@ pub enum Bug {
     NeededMemberWithdraws = 462,
     ConnectedVotersCount = 463,
     StateNeverDiscarded = 464,
+    HeartbeatAnswersWaitForFlush = 466,
+    VotesUseUpTimeout = 467,
     CopyNotRecognised = 470,
     LeftoversRemoved = 471,
     CopiesKeepTails = 472,

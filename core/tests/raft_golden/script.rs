@@ -396,6 +396,8 @@ fn cluster(words: &[&str]) -> Result<World, String> {
             }
             "slice" => limits.apply_slice_keys = value as usize,
             "timeout" => limits.request_timeout = Duration::from_millis(value),
+            "entry" => limits.entry_bytes_max = value as usize,
+            "window" => limits.append_messages_in_flight_max = value as usize,
             "spacing" => limits.batch_spacing = Duration::from_millis(value),
             "large" => limits.large_batch_commands = value as usize,
             _ => return Err(format!("option `{name}`")),

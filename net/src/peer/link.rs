@@ -562,6 +562,7 @@ fn protocol_of(message: &Message) -> u16 {
         Message::Repair(Repair::IsCopy { .. }) => 11,
         Message::Repair(_) => 6,
         Message::Space(_) | Message::Summary(_) => 8,
+        Message::Health(holdfast_core::message::HealthNote::SavesVote { .. }) => 12,
         Message::Health(_) => 10,
     }
 }

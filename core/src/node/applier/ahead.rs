@@ -44,7 +44,7 @@ impl Node {
             Some(begun) => self.applier.is_within_entry() && !begun.is_done(),
             None => self.tried_ahead < next && next <= self.raft.log().last().index,
         };
-        begins && self.appends.oldest().is_some()
+        begins && self.appends.waits_since().is_some()
     }
 
     /// Applies a piece of the next entry before it is committed.

@@ -33,6 +33,8 @@
 //!  2. The key index does not count, because no checkpoint frees it.
 //!  3. Below the limit, a write waits at most a quarter of the request timeout. A checkpoint of a
 //!     large index can take longer than a request may. Writers then use up the last quarter slowly.
+//!  4. After a request timeout at the limit, the disk counts as hanging (`node/members/health.rs`), and a
+//!     leader hands over. Its log may be on another disk, which still works.
 //!
 //! Price: a checkpoint holds whole entries, so the limit can be exceeded by one entry.
 //! `node/proposer/queue.rs` keeps entries small, but cannot divide a transaction or the deletion
@@ -45,6 +47,7 @@ use crate::entry::command::Command;
 use crate::limits::Limits;
 use crate::message::{RaftKind, RaftMessage};
 use crate::node::Node;
+use crate::node::ready::appends::Lag;
 use crate::node::requests::held::HeldWrites;
 use crate::raft::duties::Duty;
 use crate::time::Instant;
@@ -72,6 +75,8 @@ pub(in crate::node) struct Unsaved {
     pub held: HeldWrites,
     /// When the held writes continue even if no checkpoint has ended (law 3).
     held_until: Option<Instant>,
+    /// Since when the member has been at the limit, without the end of a checkpoint.
+    blocked_since: Option<Instant>,
 }
 
 impl Node {
@@ -79,9 +84,29 @@ impl Node {
         self.unsaved.is_at_limit() && !self.space.is_disk_full() && !self.applier.is_within_entry()
     }
 
-    /// Whether so many committed entries wait to be applied that the log must not grow.
+    /// Since when this member has waited for a checkpoint (law 4).
+    pub(in crate::node) fn blocked_since(&mut self, now: Instant) -> Option<Instant> {
+        let is_blocked = self.waits_for_checkpoint();
+        let since = &mut self.unsaved.blocked_since;
+        *since = is_blocked.then(|| since.unwrap_or(now));
+        *since
+    }
+
+    /// The wait for a checkpoint, as a reason to hand over. The others' disks may be as busy, so they
+    /// count as taking the longest time.
+    pub(in crate::node) fn lag_of_checkpoint(&mut self, now: Instant) -> Option<Lag> {
+        let waited = now.since(self.blocked_since(now)?);
+        Some(Lag {
+            last: self.raft.commit(),
+            waited,
+            others_took: self.config.limits.request_timeout,
+        })
+    }
+
+    /// Whether so many entries wait to be applied or flushed that the log must not grow.
     pub(in crate::node) fn has_too_many_entries(&self) -> bool {
-        self.applier.bytes() >= self.config.limits.unapplied_bytes_max()
+        let limits = &self.config.limits;
+        self.applier.bytes() >= limits.unapplied_bytes_max() || self.appends.is_full(limits)
     }
 
     /// Whether a message brings entries for which there is no memory. Such a message is dropped.
@@ -124,6 +149,7 @@ impl Unsaved {
             retry_from: None,
             held: HeldWrites::default(),
             held_until: None,
+            blocked_since: None,
         }
     }
 
@@ -176,7 +202,7 @@ impl Unsaved {
     /// The checkpoint in progress has become durable.
     pub fn saved(&mut self) {
         self.bytes -= std::mem::take(&mut self.saving);
-        self.retry_from = None;
+        (self.retry_from, self.blocked_since) = (None, None);
     }
 
     pub fn state_replaced(&mut self) {

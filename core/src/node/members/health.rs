@@ -1,8 +1,8 @@
 //! Makes a member that cannot follow the log no worse than a dead one, for its peers and its clients.
 //!
 //! Such a member has a [`Trouble`]. It reports the trouble to all peers once per heartbeat, so that they
-//! do not count it as a working voter (`raft/fitness.rs`). It also *withdraws*: it fails its open
-//! requests, refuses new ones, and does not answer new connections (`server/member/src/reception.rs`).
+//! do not count it as a working voter (`raft/fitness.rs`). It also *withdraws*: it refuses new requests and
+//! connections (`server/member/src/reception.rs`). It fails its open requests, unless its disk only hangs.
 //!
 //! Leaves out the alarm of a full disk (`space/full_disks.rs`), and how a member without room gets a
 //! snapshot (`health/discarding.rs`).
@@ -14,10 +14,12 @@
 //!  2. A member needs no confirmation if it is fenced, was removed, or has discarded its state, because it
 //!     could serve nobody. The same holds in a cluster with an etcd (`takeover/yielding.rs`).
 //!  3. After its trouble has ended, a member stays withdrawn for [`CALM_TIMEOUTS`], and until it is
-//!     at most an election timeout behind. The reason: a nearly full disk fills and frees itself
-//!     every second, and each withdrawal fails the open calls. A member whose data directory has
+//!     at most half a request timeout behind. The reason: a nearly full disk fills and frees itself
+//!     every second, and each withdrawal fails the open calls. A member whose disk or data directory has
 //!     come back only has to catch up.
 //!  4. A member that is only cut off has no trouble, and behaves as in etcd.
+//!  5. A disk *hangs* if the member has waited a request timeout for a log batch or a checkpoint. A shorter
+//!     stall fails no call.
 //!
 //! Worked example: the disk of n3 is full. The leader n1 confirms that n1 and n2 serve, and n3 sends its
 //! clients away. n2 fails. The next answer of n1 names no majority, and n3 takes deletes again.
@@ -100,12 +102,14 @@ impl Node {
         let refuses = withdrawal.is_some() || self.fencing.fence().is_some();
         let is_new = !std::mem::replace(&mut self.health.refuses_clients, refuses) && refuses;
         // A removed member may still have to answer the client that has asked for the removal.
-        if is_new && !self.members.is_leaving() {
+        if is_new && !self.members.is_leaving() && trouble != Some(Trouble::DiskHangs) {
             self.fail_open_requests();
         }
     }
 
     fn own_trouble(&mut self, now: Instant) -> Option<Trouble> {
+        let waits_since =
+            self.appends.waits_since().into_iter().chain(self.blocked_since(now)).min();
         let health = &mut self.health;
         health.no_room_at.take_if(|at| *at != self.raft.last().index);
         let pause = now.since(std::mem::replace(&mut health.reviewed_at, now));
@@ -113,9 +117,8 @@ impl Node {
             health.resumed_at = now;
         }
         // Do not count a pause of the process as a hanging disk: the write may have finished meanwhile.
-        let waits_since = self.appends.oldest().map(|batch| batch.since.max(health.resumed_at));
-        // Clients that wait longer for the disk would have no time left to try another member.
-        let patience = self.config.limits.request_timeout / 2;
+        let waits_since = waits_since.map(|since| since.max(health.resumed_at));
+        let patience = self.config.limits.request_timeout;
         let is_behind = (matches!(health.withdrawal, Some(Withdrawal::Trouble(_)))
             || health.told.trouble == Some(Trouble::Fenced))
             && now < health.confirmed_until
@@ -128,7 +131,7 @@ impl Node {
             (Trouble::DiskHangs, waits_since.is_some_and(|since| now.since(since) > patience)),
         ];
         let trouble = troubles.into_iter().find_map(|(trouble, holds)| holds.then_some(trouble));
-        if trouble.is_some_and(|trouble| trouble != Trouble::Fenced) {
+        if trouble.is_some_and(|trouble| !matches!(trouble, Trouble::Fenced | Trouble::DiskHangs)) {
             self.health.calm_from = now + self.config.limits.election_timeout * CALM_TIMEOUTS;
         }
         trouble.or(is_behind.then_some(Trouble::CatchesUp))
@@ -138,9 +141,7 @@ impl Node {
         let finding = self.members.is_leaving().then_some(Finding::Removed);
         let trouble = trouble.filter(|trouble| match trouble {
             Trouble::Fenced => false,
-            // Withdraw only after discarding the state. A member that started without one lets
-            // calls wait.
-            Trouble::LacksState => self.space.awaits_snapshot,
+            Trouble::LacksState if self.space.awaits_snapshot => true,
             _ => now < self.health.confirmed_until,
         });
         let finding = finding.or(self.fencing.findings.with(Consequence::Withdraws));
@@ -160,6 +161,14 @@ impl Node {
         if (is_new || is_due && report != HealthReport::default()) && !may_be_clone {
             let note =
                 HealthNote::Report(HealthReport { kept_bytes: store.kept_bytes(), ..report });
+            self.members.connected().for_each(|peer| out.send(peer, Message::Health(note)));
+        }
+    }
+
+    /// Tells the peers if this member is saving its vote (`raft/slow_disks.rs`).
+    pub(in crate::node) fn tell_of_vote(&self, out: &mut Output) {
+        if let Some((term, candidate)) = self.raft.vote_under_way() {
+            let note = HealthNote::SavesVote { term, candidate };
             self.members.connected().for_each(|peer| out.send(peer, Message::Health(note)));
         }
     }
@@ -185,6 +194,12 @@ impl Node {
                 self.take_discard_request(now, (from, number), state, out);
             }
             HealthNote::IsWhole { number } => self.count_whole_voter(now, from, number, out),
+            HealthNote::SavesVote { term, candidate } => {
+                if self.raft.await_vote(term, candidate, self.appends.is_slow(&self.config.limits))
+                {
+                    self.leadership.end_succession();
+                }
+            }
             _ if !is_of_leader => {}
             HealthNote::Verdict { has_majority, commit } => {
                 self.take_verdict(now, has_majority, commit);
@@ -239,7 +254,7 @@ impl Node {
         health.confirmed_until =
             if has_majority { now + timeout * CONFIRMED_TIMEOUTS } else { now };
         if now >= health.goal.1 {
-            health.goal = (commit, now + timeout);
+            health.goal = (commit, now + self.config.limits.request_timeout / 2);
         }
     }
 }

@@ -6,6 +6,9 @@
 //! free. Neither wait is longer than [`Limits::batch_spacing`], unless the maximum number of batches is on
 //! its way to the disk. So with a slower disk or network, several batches are in flight at a time.
 //!
+//! A disk that takes longer than a heartbeat has no maximum, and its batches are evenly spaced. Its log joins
+//! them. Otherwise a command would wait for the leader's disk first, and then for those of the followers.
+//!
 //! Laws:
 //!  1. Forwarded commands wait like the leader's own, and are proposed first. But they are exempt
 //!     from the limit on batches in flight to the leader's disk (`node/turn/plan.rs`).
@@ -27,7 +30,11 @@
 use crate::id::Index;
 use crate::limits::Limits;
 use crate::message::RaftMessage;
+use crate::node::ready::appends::Appends;
 use crate::time::Instant;
+
+/// The batches that leave while a slow disk flushes one.
+const SLOW_BATCHES: u32 = 16;
 
 /// After a large batch, the next one waits until it has this many tenths as many commands. With 64
 /// clients, the values 0 and 9 both gave fewer puts a second.
@@ -86,20 +93,25 @@ impl Gathering {
         self.before = Batch { last, since: now, commands: std::mem::take(&mut self.proposed) };
     }
 
-    /// The earliest time for the next batch. The leader's own log is durable up to `durable`, and
-    /// committed up to `commit`. `queued` is the number of the leader's own commands that wait.
+    /// The earliest time for the next batch. The leader's log is committed up to `commit`. `queued` is the
+    /// number of the leader's own commands that wait.
     pub fn next_from(
         &self,
-        durable: Index,
+        appends: &Appends,
         commit: Index,
         queued: usize,
         limits: &Limits,
     ) -> Instant {
         let Batch { last, since, commands } = self.before;
+        let is_durable = last <= appends.durable().index;
         let is_due = match commands < limits.large_batch_commands {
-            true => last <= durable,
+            true => is_durable,
             false => last <= commit && self.commands + queued >= commands * NEXT_BATCH_TENTHS / 10,
         };
-        if is_due { Instant(0) } else { since + limits.batch_spacing }
+        let spacing = match !is_durable && appends.is_slow(limits) {
+            true => (appends.took() / SLOW_BATCHES).min(limits.heartbeat),
+            false => limits.batch_spacing,
+        };
+        if is_due { Instant(0) } else { since + spacing }
     }
 }

@@ -10,20 +10,34 @@
 //! log up to 90@2.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use crate::entry::{Append, Entry, HardState};
 use crate::id::{Index, Position, WalSeq};
+use crate::limits::Limits;
 use crate::time::Instant;
 
 #[derive(Clone, Copy, Debug)]
-pub(in crate::node) struct Appended {
+struct Appended {
     seq: WalSeq,
     /// The end of the log after this batch.
-    pub last: Position,
+    last: Position,
     /// The commit index that it saves.
     commit: Index,
     /// When the write was issued.
-    pub since: Instant,
+    since: Instant,
+    has_entries: bool,
+    bytes: usize,
+    /// How long after that its entries were first seen to be committed.
+    committed_after: Option<Duration>,
+}
+
+/// A batch that the other members have committed, and that this member's disk has not flushed.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::node) struct Lag {
+    pub last: Index,
+    pub waited: Duration,
+    pub others_took: Duration,
 }
 
 /// The log batches that the disk has not flushed yet, and the end of the durable log.
@@ -34,29 +48,50 @@ pub(in crate::node) struct Appends {
     durable: Position,
     durable_commit: Index,
     under_way: VecDeque<Appended>,
+    /// The bytes of their entries.
+    bytes: usize,
+    /// When a batch last became durable, and how long it had taken.
+    synced_at: Instant,
+    took: Duration,
 }
 
 impl Appends {
     /// Starts from the recovered log: its last batch `last`, its end `durable`, and its commit index.
     pub fn new(last: WalSeq, durable: Position, durable_commit: Index) -> Appends {
-        let under_way = VecDeque::new();
-        Appends { next: last.next(), synced: last, durable, durable_commit, under_way }
+        let (under_way, synced_at, took) = Default::default();
+        Appends {
+            next: last.next(),
+            synced: last,
+            durable,
+            durable_commit,
+            under_way,
+            bytes: 0,
+            synced_at,
+            took,
+        }
     }
 
     pub fn order(&mut self, now: Instant, hard_state: HardState, entries: Vec<Entry>) -> Append {
         let seq = self.next;
         let before = self.under_way.back().map_or(self.durable, |appended| appended.last);
         let last = entries.last().map_or(before, |entry| entry.at);
-        self.under_way.push_back(Appended { seq, last, commit: hard_state.commit, since: now });
+        let (commit, has_entries) = (hard_state.commit, !entries.is_empty());
+        let bytes = entries.iter().map(|entry| entry.data.len()).sum();
+        self.bytes += bytes;
+        let appended =
+            Appended { seq, last, commit, since: now, has_entries, bytes, committed_after: None };
+        self.under_way.push_back(appended);
         self.next = seq.next();
         Append { seq, hard_state, entries }
     }
 
     /// All batches up to this one are durable.
-    pub fn synced(&mut self, seq: WalSeq) {
+    pub fn synced(&mut self, now: Instant, seq: WalSeq) {
         self.synced = seq;
         while let Some(appended) = self.under_way.pop_front_if(|appended| appended.seq <= seq) {
             (self.durable, self.durable_commit) = (appended.last, appended.commit);
+            self.bytes -= appended.bytes;
+            (self.synced_at, self.took) = (now, now.since(appended.since));
         }
     }
 
@@ -80,9 +115,35 @@ impl Appends {
         self.newest().0 - self.synced.0
     }
 
-    /// The oldest batch that is not durable yet.
-    pub fn oldest(&self) -> Option<&Appended> {
-        self.under_way.front()
+    /// Since when batches have waited without any of them becoming durable.
+    pub fn waits_since(&self) -> Option<Instant> {
+        self.under_way.front().map(|oldest| oldest.since.max(self.synced_at))
+    }
+
+    /// How long the last durable batch has taken.
+    pub fn took(&self) -> Duration {
+        self.took
+    }
+
+    /// Whether no further entries may wait for the disk. The log stops at twice these bytes.
+    pub fn is_full(&self, limits: &Limits) -> bool {
+        self.bytes >= 2 * limits.append_messages_in_flight_max * limits.entry_bytes_max
+    }
+
+    pub fn is_slow(&self, limits: &Limits) -> bool {
+        self.took > limits.heartbeat
+    }
+
+    /// The oldest batch that is committed and not durable here. Call this once per heartbeat.
+    pub fn lag(&mut self, now: Instant, commit: Index) -> Option<Lag> {
+        let mut oldest = None;
+        let committed = self.under_way.iter_mut().take_while(|it| it.last.index <= commit);
+        for batch in committed.filter(|it| it.has_entries) {
+            let (last, waited) = (batch.last.index, now.since(batch.since));
+            let others_took = *batch.committed_after.get_or_insert(waited);
+            oldest.get_or_insert(Lag { last, waited, others_took });
+        }
+        oldest
     }
 
     pub fn durable_commit(&self) -> Index {

@@ -49,7 +49,7 @@ pub(in crate::node) struct Proposals {
     pub are_forwarded: bool,
     /// The crate `raft` has dropped a proposal since the last tick.
     pub was_dropped: bool,
-    /// The leader must first apply a change of the voters (`raft/membership.rs`).
+    /// The leader must first apply a change of the voters (`raft/membership.rs`), or end a hand-over.
     pub await_change: bool,
     /// A log batch is about to be written, and further commands can join it.
     pub can_join: bool,

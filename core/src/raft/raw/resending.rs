@@ -29,6 +29,11 @@ impl Raw {
         let Some(before) = self.0.raft.prs().get(peer).filter(is_stopped).cloned() else {
             return self.0.step(message);
         };
+        // The crate frees one slot, which is too few in a window that was narrowed (`raw/windows.rs`).
+        let progress = self.0.raft.mut_prs().get_mut(peer).expect("it was just found");
+        while progress.ins.full() {
+            progress.ins.free_first_one();
+        }
         self.log_mut().withholds_entries = true;
         let stepped = self.0.step(message);
         self.log_mut().withholds_entries = false;
@@ -47,7 +52,6 @@ impl Raw {
         let (raft, peer) = (&mut self.0.raft, message.from);
         let is_accepted =
             !message.reject && message.term == raft.term && raft.state == StateRole::Leader;
-        let window = raft.max_inflight;
         let Some(progress) = raft.mut_prs().get_mut(peer).filter(|_| is_accepted) else {
             return self.0.step(message);
         };
@@ -56,10 +60,13 @@ impl Raw {
             && (progress.matched, progress.next_idx) == (message.index, message.index + 1);
         if is_lost {
             progress.become_replicate();
-            progress.ins.set_cap(1);
-            raft.send_append(peer);
+            self.set_window(peer, 1);
+            self.0.raft.send_append(peer);
         } else if message.index > progress.matched {
-            progress.ins.set_cap(window);
+            self.fit_window(peer);
+            let stepped = self.0.step(message);
+            self.fit_window(peer);
+            return stepped;
         }
         self.0.step(message)
     }

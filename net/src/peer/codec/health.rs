@@ -4,7 +4,7 @@
 
 use bytes::{BufMut, BytesMut};
 use holdfast_core::api::withdrawal::Trouble;
-use holdfast_core::id::Index;
+use holdfast_core::id::{Index, MemberId, Term};
 use holdfast_core::message::{HealthNote, HealthReport};
 
 use super::Fields;
@@ -16,6 +16,7 @@ pub(super) fn payload_len(note: HealthNote) -> usize {
         HealthNote::Report(_) => 1 + 1 + 8,
         HealthNote::Verdict { .. } => 1 + 8,
         HealthNote::AskToDiscard { .. } | HealthNote::AskWhole { .. } => 8 + POINT_BYTES,
+        HealthNote::SavesVote { .. } => 8 + 8,
         HealthNote::MayDiscard { .. } | HealthNote::IsWhole { .. } => 8,
     }
 }
@@ -30,6 +31,10 @@ pub(super) fn put(note: HealthNote, out: &mut BytesMut) {
         HealthNote::MayDiscard { number } => (&[4], number, None),
         HealthNote::AskWhole { number, state } => (&[5], number, Some(state)),
         HealthNote::IsWhole { number } => (&[6], number, None),
+        HealthNote::SavesVote { term, candidate } => {
+            out.put_u8(7);
+            (&term.0.to_le_bytes(), candidate.0, None)
+        }
     };
     out.put_slice(head);
     out.put_u64_le(number);
@@ -50,6 +55,9 @@ pub(super) fn take(fields: &mut Fields) -> Result<HealthNote, FrameError> {
         4 => HealthNote::MayDiscard { number: fields.u64()? },
         5 => HealthNote::AskWhole { number: fields.u64()?, state: take_point(fields)? },
         6 => HealthNote::IsWhole { number: fields.u64()? },
+        7 => {
+            HealthNote::SavesVote { term: Term(fields.u64()?), candidate: MemberId(fields.u64()?) }
+        }
         _ => return Err(fields.bad("tag of a note about health")),
     })
 }

@@ -187,7 +187,7 @@ fn space_note() -> impl Strategy<Value = SpaceNote> {
 }
 
 fn health_note() -> impl Strategy<Value = HealthNote> {
-    (0..6, any::<(u64, u64, bool)>(), 0..=Trouble::ALL.len()).prop_map(|(tag, drawn, trouble)| {
+    (0..7, any::<(u64, u64, bool)>(), 0..=Trouble::ALL.len()).prop_map(|(tag, drawn, trouble)| {
         let ((number, other, flag), trouble) = (drawn, Trouble::ALL.get(trouble).copied());
         let (at, fingerprint) = (Position::new(other, number), std::num::NonZeroU64::new(other));
         let state = holdfast_core::fencing::lineage::Point { at, fingerprint };
@@ -198,6 +198,7 @@ fn health_note() -> impl Strategy<Value = HealthNote> {
             HealthNote::MayDiscard { number },
             HealthNote::AskWhole { number, state },
             HealthNote::IsWhole { number },
+            HealthNote::SavesVote { term: Term(number), candidate: MemberId(other) },
         ][tag as usize]
     })
 }
