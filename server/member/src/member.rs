@@ -383,24 +383,18 @@ impl<R: Runtime> Member<R> {
 
     fn accept_clients(
         &self,
-        mut listener: R::Listener,
+        listener: R::Listener,
         door: ClientPort,
         reception: Rc<ConnectionAcceptor<R>>,
     ) {
-        let runtime = self.runtime.clone();
         let mut closed = self.closed.subscribe();
-        let (door, mut limit) = (Rc::new(door), self.limit("client", self.places.clone()));
+        let limit = self.limit("client", self.places.clone());
         self.runtime.spawn(async move {
-            loop {
-                let (stream, place) = tokio::select! {
-                    biased;
-                    // New connections are refused from now on, so that clients go to another
-                    // member.
-                    _ = closed.wait_for(|closed| *closed) => return,
-                    accepted = limit.accept(&runtime, &mut listener) => accepted,
-                };
-                let (reception, door) = (reception.clone(), door.clone());
-                runtime.spawn(async move { reception.receive(&door, stream, place).await });
+            tokio::select! {
+                biased;
+                // New connections are refused from now on, so that clients go to another member.
+                _ = closed.wait_for(|closed| *closed) => {}
+                () = reception.accept_all(listener, door, limit) => {}
             }
         });
     }

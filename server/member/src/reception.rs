@@ -14,9 +14,9 @@
 //! first bytes must arrive within [`PATIENCE`]; (3) TLS costs plain connections nothing; (4) an HTTP/2
 //! connection gets no byte before the member is ready, as in etcd, unless it sends an HTTP request other
 //! than gRPC. So clients with several endpoints do not choose this member, and probes get an answer; (5) a
-//! fenced or withdrawn member (one that cannot follow the log, `core/src/node/members/health.rs`) sends
-//! its HTTP/2 preface only when a call arrives. Go's gRPC sends no call before that preface, and so takes
-//! the member for dead. `holdfast ctl` does send a call; (6) a member that withholds its preface also
+//! member that refuses its clients, and [keeps its port open](Readiness::listens), sends its HTTP/2 preface
+//! only when a call arrives. `holdfast ctl` sends one. Other clients wait for that preface, some of them for
+//! ever, so their connections are closed after [`SILENCE`]; (6) a member that withholds its preface also
 //! delays TLS handshakes, because a gateway cannot see within TLS that the preface is missing. The delay
 //! is short, because the client may be a probe.
 //!
@@ -43,6 +43,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 mod http_requests;
 mod limit;
+mod listening;
 mod readiness;
 
 #[doc(hidden)]
@@ -93,6 +94,9 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// gateway's timeout (`server/cli/src/proxy/tcp/opening.rs`), and shorter than the default timeout
 /// of a Kubernetes probe, one second.
 const HANDSHAKE_DELAY: Duration = Duration::from_millis(500);
+
+/// How long a member that refuses its clients waits for a call on a new connection (law 5).
+const SILENCE: Duration = Duration::from_secs(1);
 
 /// The most bytes that are read from a gRPC connection before the member is ready. HTTP/2 lets a
 /// client send 64 KiB of messages without an answer.
@@ -183,7 +187,7 @@ impl<R: Runtime> ConnectionAcceptor<R> {
         if !self.ready.greets() {
             tokio::select! {
                 biased;
-                () = self.ready.wait_until_it_greets() => {}
+                () = self.ready.wait_until(Readiness::greets) => {}
                 () = self.runtime.sleep(HANDSHAKE_DELAY) => {}
             }
         }
@@ -217,7 +221,7 @@ impl<R: Runtime> ConnectionAcceptor<R> {
 
     /// Waits until gRPC may be served, or a request arrives that is answered even before then (laws
     /// 4 and 5). Returns `first` plus the bytes received meanwhile, or `None` if the client has
-    /// gone, which frees its connection permit.
+    /// gone or stays silent, which frees its connection permit.
     async fn await_ready(
         &self,
         io: &mut (impl AsyncRead + Unpin),
@@ -238,6 +242,7 @@ impl<R: Runtime> ConnectionAcceptor<R> {
             tokio::select! {
                 biased;
                 () = self.ready.changed() => {}
+                () = self.runtime.sleep(SILENCE), if self.ready.is_withdrawn() => return None,
                 read = io.read_buf(&mut bytes), if bytes.len() < EARLY_BYTES_MAX => {
                     read.ok().filter(|read| *read > 0)?;
                 }

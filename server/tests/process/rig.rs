@@ -65,13 +65,17 @@ pub fn has_all(said: &str, parts: &[&str]) {
 
 /// The response to an HTTP/1.1 GET, with headers and body.
 pub fn http_get(port: u16, path: &str) -> String {
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("it listens");
-    stream.set_read_timeout(Some(START_MAX)).expect("a timeout above 0");
+    try_http_get(port, path).expect("it listens and answers")
+}
+
+pub fn try_http_get(port: u16, path: &str) -> std::io::Result<String> {
+    let mut stream = TcpStream::connect(("127.0.0.1", port))?;
+    stream.set_read_timeout(Some(START_MAX))?;
     let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).expect("it reads");
+    stream.write_all(request.as_bytes())?;
     let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("it answers and closes");
-    answer
+    stream.read_to_string(&mut answer)?;
+    Ok(answer)
 }
 
 pub fn revision(server: &Server) -> i64 {

@@ -5,8 +5,8 @@
 //!
 //! Leaves out TLS and HTTP/1. The connections of a seed's main run do not pass through it.
 //!
-//! Worked example: m1 has withdrawn. A new connection sends its preface, and gets no reply. When m1
-//! serves again, the connection gets the server's SETTINGS.
+//! Worked example: m1 has withdrawn, so a new connection is refused. m2 is fenced. A new connection sends
+//! its preface, gets no reply, and is closed after a second.
 
 use std::cell::RefCell;
 use std::io;
@@ -48,6 +48,9 @@ pub(crate) struct Reception {
 impl Reception {
     pub(crate) fn receive(&mut self, socket: Socket, edges: &mut Edges) {
         let Endpoint::Grpc(server) = &mut edges.first else { return };
+        if !self.ready.listens() {
+            return;
+        }
         let (services, streams, options) = server.services();
         let acceptor = ConnectionAcceptor {
             runtime: OnlyClock(server.timer()),

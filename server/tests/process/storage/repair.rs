@@ -14,7 +14,7 @@ use std::time::Duration;
 use pb::{KvClient, MaintenanceClient};
 
 use crate::proto::etcdserverpb as pb;
-use crate::rig::{Cluster, Server, has_all, http_get, put, range};
+use crate::rig::{Cluster, Server, has_all, http_get, put, range, try_http_get};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Damage {
@@ -61,7 +61,16 @@ impl Damaged {
     }
 
     fn metric(&self, at: usize, name: &str) -> u64 {
-        let page = http_get(self.cluster.layout.client_address(at).port(), "/metrics");
+        // A member that waits for a snapshot closes its client port.
+        let port = self.cluster.layout.client_address(at).port();
+        let answered = |_| {
+            let page = try_http_get(port, "/metrics").ok();
+            page.or_else(|| {
+                std::thread::sleep(Duration::from_millis(100));
+                None
+            })
+        };
+        let page = (0..300).find_map(answered).expect("the member opens its port");
         let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
         value.expect("is a metric").parse().expect("is a number")
     }

@@ -4,11 +4,13 @@
 //! probes, the messages and the advised commands.
 
 use std::fs;
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use holdfast_jepsen::harness::free_port;
 use holdfast_storage::disk::rename_file;
 
 use super::pb::KvClient;
@@ -41,6 +43,10 @@ impl Cluster {
         has_all(&page("/livez"), &[" 200 "]);
         has_all(&page("/metrics"), &["holdfast_fenced 1\n"]);
         has_all(&self.ctl(at, &["get", "a", "--consistency", "s"]).0, &["this member is fenced"]);
+        let mut silent = TcpStream::connect(self.layout.client_address(at)).expect("it listens");
+        silent.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").expect("it reads");
+        silent.set_read_timeout(Some(self.patience)).expect("it is a socket");
+        assert_eq!(silent.read(&mut [0]).expect("it closes a connection without a call"), 0);
         said
     }
 }
@@ -225,24 +231,29 @@ async fn empty_members_are_fenced_when_the_last_member_with_data_returns() {
         cluster.put(at, "real").await;
     }
     cluster.kill_together(ALL);
-    for at in 0..2 {
+    let metrics = [(); 2].map(|()| free_port().expect("a port is free"));
+    for (at, port) in metrics.iter().enumerate() {
         fs::remove_dir_all(cluster.layout.data_dir(at)).expect("its data can be removed");
-        cluster.start_in(at, ALL, "new", &[]);
+        cluster.start_in(
+            at,
+            ALL,
+            "new",
+            &[&format!("--listen-metrics-urls=http://127.0.0.1:{port}")],
+        );
     }
     for at in 0..2 {
         assert_eq!(cluster.members(at).await.len(), 3);
     }
     cluster.start_in(2, ALL, "new", &[]);
-    for at in 0..2 {
-        cluster.is_fenced(at, "this member is empty, and a peer has data").await;
+    // They have nothing to rescue, so they close their client ports.
+    for (at, port) in metrics.into_iter().enumerate() {
+        cluster.says(at, "closed a client port").await;
+        assert!(TcpStream::connect(cluster.layout.client_address(at)).is_err());
+        has_all(
+            &http_get(port, "/readyz"),
+            &[" 503 ", "this member is empty, and a peer has data"],
+        );
+        has_all(&http_get(port, "/livez"), &[" 200 "]);
     }
     has_all(&cluster.says(2, "may have the last copy").await, &["--force-new-cluster"]);
-    let url = cluster.client_url(0);
-    has_all(
-        &run("ctl", &["endpoint", "status", "--endpoints", &url]).1,
-        &["fenced: this member is empty"],
-    );
-    let file = cluster.layout.dir.join("empty.db");
-    let (said, is_saved) = cluster.ctl(0, &["snapshot", "save", &file.to_string_lossy()]);
-    assert!(!is_saved && said.contains("this member is fenced"), "{said}");
 }
