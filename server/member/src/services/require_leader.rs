@@ -1,6 +1,7 @@
 //! Decides when streams end whose clients require a leader (the metadata `hasleader`).
 //!
-//! Law (etcd's): such a stream ends when its member has had no leader for three election timeouts.
+//! Law: such a stream ends when its member has had no leader for two election timeouts. etcd looks once in
+//! each timeout, and ends the stream at its third look, which is two to three timeouts after the loss.
 //! Unary calls are checked only when they begin, and snapshots ignore the leader.
 
 use std::collections::BTreeSet;
@@ -12,7 +13,7 @@ use holdfast_net::call::{Code, GrpcStatus, Method, StreamId};
 use holdfast_net::wire;
 
 /// Election timeouts without a leader after which the streams end.
-const LEADERLESS_TIMEOUTS: u32 = 3;
+const LEADERLESS_TIMEOUTS: u32 = 2;
 
 pub(super) struct RequireLeader {
     streams: BTreeSet<StreamId>,
