@@ -8,7 +8,7 @@
 //! | grants | large requests, from their grant to their answer | flow control holds further requests back |
 //! | unsent | messages that clients have not taken | a watch gets only what its client takes |
 //!
-//! A request that fits into its stream's window cannot be held back. The services refuse it if they
+//! A write below 16 KiB is not counted, and seldom held back. The services refuse it if they
 //! lack the memory. Memory that the pools cannot limit is bounded by the ceiling of the process
 //! ([`super::ceiling`]).
 //!
@@ -134,7 +134,11 @@ impl Pools {
 
     /// The next large request whose client may send the rest, with its connection.
     pub fn next_grant(&mut self) -> Option<(u64, LargeRequest)> {
-        (self.granted < self.bytes).then(|| self.waiting.pop())?
+        (!self.is_full()).then(|| self.waiting.pop())?
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.granted >= self.bytes
     }
 
     /// The most bytes that the services may send at a time on each of `streams` streams. `None` (no

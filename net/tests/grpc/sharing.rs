@@ -258,11 +258,26 @@ fn a_connection_is_read_however_many_of_its_writes_wait() {
     run(async {
         let keeper = keeper();
         let mut flood = connect(&keeper).await;
-        let value = vec![7; 50_000];
+        let value = vec![7; 15_000];
         let _puts: Vec<_> = (0..500).map(|_| ask(&mut flood, PUT, &[], &value)).collect();
         let _last = ask(&mut flood, PUT, &[], b"last");
         rest().await;
         assert_eq!(keeper.borrow().puts.len(), 501);
+    });
+}
+
+#[test]
+fn writes_that_fit_their_window_are_held_back_when_the_pool_is_full() {
+    run(async {
+        let keeper = keeper();
+        let mut flood = connect(&keeper).await;
+        let value = vec![7; 50_000];
+        let _puts: Vec<_> = (0..500).map(|_| ask(&mut flood, PUT, &[], &value)).collect();
+        let _last = ask(&mut flood, PUT, &[], b"last");
+        rest().await;
+        let keeper = keeper.borrow();
+        assert!(keeper.puts.len() * value.len() < 2 * POOL, "{} puts", keeper.puts.len());
+        assert!(keeper.puts.iter().any(|(_, len)| *len < 10), "a short one passes");
     });
 }
 

@@ -137,7 +137,7 @@ impl Streams {
         let used = connection.memory_use();
         pools.count(shared.counted.replace(used), used);
         shared.below_ceiling.update(|before| self.ceiling.count(before, used.all));
-        if connection.press(self.ceiling.pressure(shared.below_ceiling.get())) {
+        if connection.press(self.ceiling.pressure(shared.below_ceiling.get()), pools.is_full()) {
             shared.ring();
         }
         pools.delays.stalled += connection.take_stalled();

@@ -2,7 +2,8 @@
 //!
 //! Laws:
 //!  1. A client may send a whole window on each new stream without asking. So while many requests
-//!     are incomplete, new streams get a *narrow* window. Their requests then wait in the client.
+//!     are incomplete, new streams get a *narrow* window. Their requests then wait in the client. The same
+//!     holds while the pool for grants is full, and this connection's writes take a part of it.
 //!  2. Under [`Pressure::Tight`], a stream is reset if its client has taken none of its queued
 //!     bytes for [`STALL_PERIOD`]. A stream that only waits behind other streams is not reset. A
 //!     watch holds memory even without queued bytes. So it is also reset if the socket has taken
@@ -56,7 +57,7 @@ pub(crate) enum Pressure {
 impl Connection {
     /// Records the current pressure, and narrows the stream window while many requests are
     /// incomplete, or widens it again (law 1). True if this added frames to the output.
-    pub(crate) fn press(&mut self, pressure: Pressure) -> bool {
+    pub(crate) fn press(&mut self, pressure: Pressure, is_pool_full: bool) -> bool {
         self.sharing.pressure = pressure;
         let most = match pressure {
             Pressure::None => {
@@ -65,7 +66,9 @@ impl Connection {
             Pressure::Tight | Pressure::Refused => TIGHT_INCOMPLETE_BYTES,
         };
         let beside = self.slab.open() * STREAM_BYTES + self.sharing.granted;
-        if self.unfinished.saturating_sub(beside) >= most {
+        if self.unfinished.saturating_sub(beside) >= most
+            || is_pool_full && self.sharing.granted >= TIGHT_INCOMPLETE_BYTES
+        {
             return self.set_stream_window(NARROW_WINDOW);
         }
         // The window stays narrow while requests wait, or their clients would send them all at once.

@@ -558,7 +558,7 @@ impl Connection {
             return self.fail(slot, status(Code::ResourceExhausted, text));
         };
         stream.name = Some(name);
-        self.use_grant(slot, head.method);
+        self.use_grant(slot, head.method, message.len());
         self.events.push(FromClient::Call(Call {
             stream: name,
             method: head.method,

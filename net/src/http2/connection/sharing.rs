@@ -31,6 +31,8 @@ use crate::call::Method;
 
 /// Roughly the memory that the services hold for each open call, including its request.
 const CALL_BYTES: usize = 1 << 10;
+/// A write of this size counts as granted, even if it has fitted into its window.
+const COUNTED_WRITE_BYTES: usize = 16 << 10;
 const GRANT_TIME: Duration = Duration::from_secs(1);
 /// The largest padding of a frame. After a grant, a stream's window exceeds the missing bytes of
 /// its request by at least this much.
@@ -272,24 +274,21 @@ impl Connection {
         }
     }
 
-    /// Called when a call is passed to the services. Only a write keeps its grant of memory until
-    /// it is answered (law 2).
+    /// Called when a call is passed to the services. Only a write counts as granted until it is
+    /// answered (law 2).
     #[inline]
-    pub(super) fn use_grant(&mut self, slot: u32, method: Method) {
+    pub(super) fn use_grant(&mut self, slot: u32, method: Method, len: usize) {
         if !matches!(method, Method::Put | Method::DeleteRange | Method::Txn) {
             // Other calls return their grant at once: they may wait for a later call, as Lock waits
             // for Unlock.
             return self.return_grant(slot);
         }
         let Some(stream) = self.slab.get(slot) else { return };
-        match stream.grant {
-            Grant::Given(bytes) if PREFIX + bytes > WINDOW as usize => {
-                stream.grant = Grant::Used(bytes);
-                self.sharing.incomplete -= bytes;
-            }
-            // This request needed a grant only because the window was narrowed.
-            Grant::Given(_) | Grant::Wanted(_) | Grant::Asked(..) => self.return_grant(slot),
-            Grant::NotNeeded | Grant::Used(_) => {}
+        let bytes = if let Grant::Given(bytes) = stream.grant { bytes } else { len };
+        self.return_grant(slot);
+        if let Some(stream) = self.slab.get(slot).filter(|_| bytes >= COUNTED_WRITE_BYTES) {
+            stream.grant = Grant::Used(bytes);
+            self.sharing.granted += bytes;
         }
     }
 

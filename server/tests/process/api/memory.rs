@@ -240,6 +240,22 @@ async fn a_flood_of_large_puts_waits_and_is_not_refused() {
     assert_eq!(metric(&server, "holdfast_refused_writes_total"), 0);
 }
 
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
+async fn a_burst_of_puts_that_fit_their_windows_is_not_refused() {
+    let server = Server::start("burst", &["--memory-bytes=536870912"]).await;
+    let endpoint = Endpoint::from_shared(server.layout.client_url(0));
+    let kv = pb::KvClient::new(endpoint.expect("it is a URL").connect().await.expect("it listens"));
+    let (mut burst, value) = (JoinSet::new(), "v".repeat(60_000));
+    for number in 0..3_000 {
+        let (mut kv, put) = (kv.clone(), put(&format!("key-{}", number % 100), &value));
+        burst.spawn(async move { kv.put(put).await.map(drop) });
+    }
+    for put in burst.join_all().await {
+        put.expect("no put is refused");
+    }
+}
+
 /// A member that has lost its quorum, and keeps calls waiting for longer than a test takes.
 async fn without_quorum(name: &str) -> (Server, Channel) {
     let flags = ["--memory-bytes=67108864", "--election-timeout=50000"];
@@ -266,8 +282,8 @@ async fn expect_refusals(flood: &mut JoinSet<Result<(), Status>>, count: usize) 
 #[tokio::test]
 async fn a_connection_whose_writes_fill_the_memory_still_serves_its_other_calls() {
     let (server, channel) = without_quorum("busy-writes").await;
-    let (mut flood, value) = (JoinSet::new(), "v".repeat(50_000));
-    for _ in 0..1_000 {
+    let (mut flood, value) = (JoinSet::new(), "v".repeat(15_000));
+    for _ in 0..1_400 {
         let (mut kv, put) = (pb::KvClient::new(channel.clone()), put("batch", &value));
         flood.spawn(async move { kv.put(put).await.map(drop) });
     }

@@ -27,8 +27,8 @@ use holdfast_net::call::ConnectionId;
 
 use super::flow::Flow;
 
-/// Writes of this size count as large: they exceed a stream's initial flow-control window.
-const LARGE_BYTES: u64 = 64 << 10;
+/// Writes of this size count as large, because the transport counts them.
+const LARGE_BYTES: u64 = 16 << 10;
 
 const QUIET_FLOWS: u64 = 16;
 
