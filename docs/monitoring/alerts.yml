@@ -3,7 +3,7 @@ groups:
   - name: holdfast
     rules:
       - alert: HoldfastWritesSlow
-        expr: sum by (instance, phase) (rate(holdfast_slow_writes_total[5m])) > 0.1
+        expr: rate(holdfast_slow_writes_total[5m]) > 0.1
         for: 10m
         labels:
           severity: warning
@@ -24,7 +24,7 @@ groups:
             events, or reads them too slowly.
 
       - alert: HoldfastLeaderLost
-        expr: sum by (reason) (increase(holdfast_elections_won_total{reason!~"start|handed_over"}[1h])) >= 3
+        expr: sum without (instance, pod) (increase(holdfast_elections_won_total{reason!~"start|handed_over"}[1h])) >= 3
         labels:
           severity: warning
         annotations:
@@ -120,7 +120,7 @@ groups:
         annotations:
           summary: A certificate of {{ $labels.instance }} ends soon.
           description: >-
-            The certificate for {{ $labels.endpoint }} connections ends in {{ $value | humanizeDuration }}.
+            The certificate for {{ $labels.endpoint }} connections, or its authority, ends in {{ $value | humanizeDuration }}.
 
       - alert: HoldfastCertificateFilesUnusable
         expr: holdfast_tls_files_unusable == 1
@@ -131,3 +131,67 @@ groups:
           summary: New certificate files of {{ $labels.instance }} cannot be used.
           description: >-
             The member continues with the old certificate for {{ $labels.endpoint }} connections. Its log has the cause.
+
+      - alert: HoldfastMemberWithdrawn
+        expr: sum without (reason) (holdfast_withdrawn) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} serves no clients."
+          description: >-
+            {{ $labels.instance }} cannot follow the log, so the cluster has lost a part of its redundancy. The member's log
+            and the metric holdfast_withdrawn give the reason.
+
+      - alert: HoldfastMemberNeedsHelp
+        expr: holdfast_finding > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} reports the problem {{ $labels.finding }}."
+          description: >-
+            {{ $labels.instance }} cannot solve this problem by itself. Its log says what it has seen, and what to do.
+
+      - alert: HoldfastNoSpace
+        expr: etcd_debugging_server_alarms{alarm_type="NOSPACE"} > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: The cluster refuses puts.
+          description: >-
+            The member {{ $labels.server_id }} has reached its quota, or has a full disk. Delete keys and compact, or
+            enlarge the volumes.
+
+      - alert: HoldfastDataCorrupt
+        expr: etcd_debugging_server_alarms{alarm_type="CORRUPT"} > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: The data of the members differ.
+          description: >-
+            The member {{ $labels.server_id }} has the alarm CORRUPT, and the cluster refuses writes. Replace that member.
+
+      - alert: HoldfastDiskFillsUp
+        expr: >-
+          holdfast_disk_free_bytes < 0.05 * holdfast_disk_size_bytes
+          or holdfast_disk_free_bytes < 0.4 * holdfast_disk_size_bytes
+          and predict_linear(holdfast_disk_free_bytes[1h], 4 * 3600) < 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The disk of {{ $labels.instance }} will soon be full.
+          description: >-
+            The {{ $labels.volume }} volume of {{ $labels.instance }} has {{ $value | humanize1024 }}B left. That is less
+            than a twentieth, or will be used up within four hours.
+
+      - alert: HoldfastDiffersFromEtcd
+        expr: holdfast_differs_from_etcd > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: The data of {{ $labels.instance }} differ from etcd's.
+          description: >-
+            Do not go on with the take-over. Keep the data directory of {{ $labels.instance }}, and run
+            `holdfast ctl takeover back`.

@@ -24,6 +24,20 @@ pub struct Addition {
     pub report: Option<Report>,
 }
 
+/// A Status request that asks for Holdfast's own version. The usual field has the version of etcd's API.
+#[derive(Clone, PartialEq, Message)]
+pub struct VersionQuestion {
+    #[prost(bool, tag = "2003")]
+    pub wants_version: bool,
+}
+
+/// The field that answers a [`VersionQuestion`]. It is empty in an answer of etcd.
+#[derive(Clone, PartialEq, Message)]
+pub struct OwnVersion {
+    #[prost(string, tag = "2003")]
+    pub version: String,
+}
+
 /// Replaces the report in the Status response if the caller may not see it.
 #[derive(Clone, PartialEq, Message)]
 #[doc(hidden)]

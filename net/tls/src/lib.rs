@@ -153,6 +153,8 @@ struct Ready {
     /// When a trusted certificate next expires or becomes valid, in seconds since 1970. At that
     /// time, the log reports the trusted certificates that are not valid.
     trust_changes: i64,
+    /// When the first certificate ends that this member needs.
+    ends: Option<i64>,
 }
 
 /// The last known state of the files.
@@ -427,7 +429,7 @@ impl Credentials {
     /// Warns once for each certificate when a tenth of its validity is left.
     fn tell_of_end(&self, state: &mut State) {
         let Some(names) = &state.ready.names else { return };
-        self.tallies.ends.store(names.ends, Ordering::Relaxed);
+        self.tallies.ends.store(state.ready.ends.unwrap_or(names.ends), Ordering::Relaxed);
         let now = unix_now();
         if state.told_of_end || now < names.ends - (names.ends - names.begins) / 10 {
             return;

@@ -276,6 +276,33 @@ fn a_certificate_signed_by_a_trusted_non_authority_is_refused() {
     }
 }
 
+#[test]
+fn the_end_of_the_certificates_is_that_of_their_authority_if_it_comes_first() {
+    let folder = Folder::new("ends");
+    let [signer, own] = [(); 2].map(|()| KeyPair::generate().expect("a key"));
+    let authority = |year| {
+        let mut params = CertificateParams::default();
+        (params.is_ca, params.not_after) =
+            (IsCa::Ca(BasicConstraints::Unconstrained), date_time_ymd(year, 1, 1));
+        params
+    };
+    let issuer = Issuer::new(authority(2100), &signer);
+    folder.write(
+        "a.crt",
+        CertificateParams::default().signed_by(&own, &issuer).expect("is signed").pem(),
+    );
+    folder.write("a.key", own.serialize_pem());
+    // A renewed authority replaces the old one beside it.
+    for (years, end) in [(&[2100][..], 2100), (&[2100, 2200], 2200)] {
+        let signed =
+            years.iter().map(|year| authority(*year).self_signed(&signer).expect("signs itself"));
+        folder.write("ca.crt", String::from_iter(signed.map(|certificate| certificate.pem())));
+        let credentials = folder.open(folder.options()).expect("the files are good");
+        let ends = credentials.tallies.ends.load(Ordering::Relaxed);
+        assert_eq!(ends, date_time_ymd(end, 1, 1).unix_timestamp());
+    }
+}
+
 /// The authority expires while the process runs, without a change of its file.
 #[test]
 fn certificates_of_an_expired_authority_are_refused() {

@@ -83,8 +83,32 @@ impl Ready {
             format!("{} {certificate}: {why}", options.side.flag("cert-file"))
         })?;
         let trust_changes = trust_changes(material);
-        Ok(Ready { server: server.transpose()?, client, names, trust_changes })
+        Ok(Ready {
+            server: server.transpose()?,
+            client,
+            names,
+            trust_changes,
+            ends: first_end(material),
+        })
     }
+}
+
+/// When the first certificate ends that this member shows, or the authority behind it, in seconds since
+/// 1970. A file of authorities may have old ones beside their successors, so the last to end counts.
+fn first_end(material: &Material) -> Option<i64> {
+    let read = |all: &[CertificateDer<'_>]| {
+        Vec::from_iter(all.iter().filter_map(|der| Certificate::of(der).ok()))
+    };
+    let trusted = read(material.trusted.as_deref().unwrap_or_default());
+    let end = |certificate: &Certificate| certificate.names.ends;
+    let end_of_chain = |identity: &Identity| {
+        let chain = read(&identity.chain);
+        let last = chain.last()?;
+        let issuers = trusted.iter().filter(|authority| authority.subject == last.issuer);
+        let authority = issuers.map(end).max().or(trusted.iter().map(end).max());
+        chain.iter().map(end).chain(authority).min()
+    };
+    material.own.iter().chain(&material.outgoing).filter_map(end_of_chain).min()
 }
 
 /// When the next trusted certificate expires or begins to be valid, in seconds since 1970.

@@ -31,6 +31,8 @@
 //! | `holdfast_elections_won_total`, `_leaderships_lost_total` | [`Metrics::observe`] |
 //! | `holdfast_slow_disk_offers_total` | [`Metrics::observe`] |
 //! | `holdfast_damage*`, `holdfast_scrub_*` | [`Metrics::observe`] |
+//! | `holdfast_withdrawn`, `holdfast_finding` | [`Metrics::observe`] |
+//! | `holdfast_disk_*` | the file systems, when rendered |
 //! | `holdfast_replacements_*` | the leader's events of replacements |
 //! | `holdfast_watch_lag_*` | [`Metrics::set_edges`] |
 //! | `holdfast_delays_total`, `_waiting_writes` and others of that kind | `Metrics::set_delays` |
@@ -73,9 +75,11 @@ use holdfast_member::telemetry::observer::TurnTimes;
 use holdfast_net::grpc::tally::CallStatistics as CallTallies;
 use holdfast_net::wire::SERVER_VERSION;
 use holdfast_settings::config::{Config, FeatureGates, GATES};
+use holdfast_storage::disk::Disk;
 use holdfast_tls::Tallies;
 
 mod ages;
+mod attention;
 mod calls;
 mod damage;
 mod leadership;
@@ -95,6 +99,7 @@ pub use holdfast_member::telemetry::prefix_usage::PrefixUsage;
 use holdfast_member::telemetry::series::{Counter, Exposition, Gauge, Histogram};
 
 use ages::Ages;
+use attention::Attention;
 use damage::Damage;
 use leadership::Leadership;
 pub use memory::MemorySources;
@@ -120,6 +125,7 @@ pub struct Sources {
 pub struct Rest {
     calls: Vec<Arc<CallTallies>>,
     extensive: bool,
+    disk: Option<Arc<dyn Disk>>,
 }
 
 impl Rest {
@@ -129,6 +135,9 @@ impl Rest {
             calls::render(&mut exposition, &self.calls, self.extensive);
         }
         process::render(&mut exposition);
+        if let Some(disk) = &self.disk {
+            attention::render_space(&mut exposition, &**disk);
+        }
     }
 }
 
@@ -205,6 +214,8 @@ pub struct Metrics {
     checks: RefCell<BTreeMap<Check, CheckCounts>>,
     pub(crate) tls: Vec<(&'static str, Arc<Tallies>)>,
     pub(crate) memory: Option<MemorySources>,
+    pub(crate) attention: Attention,
+    disk: Option<Arc<dyn Disk>>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -255,6 +266,8 @@ impl Metrics {
             checks: RefCell::default(),
             tls: Vec::new(),
             memory: None,
+            attention: Attention::default(),
+            disk: None,
         }
     }
 
@@ -271,6 +284,10 @@ impl Metrics {
 
     pub fn with_memory(self, memory: MemorySources) -> Metrics {
         Metrics { memory: Some(memory), ..self }
+    }
+
+    pub fn with_disk(self, disk: Arc<dyn Disk>) -> Metrics {
+        Metrics { disk: Some(disk), ..self }
     }
 
     pub fn with_config(self, config: &Config) -> Metrics {
@@ -330,6 +347,7 @@ impl Metrics {
         self.committed.set(status.commit.0);
         self.applied.set(status.applied.index.0);
         self.pending.set(status.pending as u64);
+        self.attention.observe(status, facts);
         let is_connected =
             |peer: MemberId| self.peers().is_some_and(|peers| peers.is_connected(peer));
         for fact in facts {
@@ -459,6 +477,7 @@ impl Metrics {
         self.phases.render(&mut exposition);
         self.leadership.render(&mut exposition);
         self.damage.render(&mut exposition);
+        self.attention.render(&mut exposition);
         self.replacements.render(&mut exposition);
         if let Some(peers) = self.peers() {
             peers::render(&mut exposition, self.member, &peers);
@@ -476,7 +495,7 @@ impl Metrics {
 
     /// The rest of the metrics text, which takes longer and can be written on any thread.
     pub fn rest(&self) -> Rest {
-        Rest { calls: self.calls().to_vec(), extensive: self.extensive }
+        Rest { calls: self.calls().to_vec(), extensive: self.extensive, disk: self.disk.clone() }
     }
 
     fn render_server(&self, exposition: &mut Exposition<'_>) {
@@ -486,6 +505,9 @@ impl Metrics {
         exposition
             .gauge("etcd_server_version", "The version served, as a label.")
             .labelled(&info("server_version", SERVER_VERSION), 1);
+        exposition
+            .gauge("holdfast_version", "Holdfast's own version, as a label.")
+            .labelled(&info("version", env!("CARGO_PKG_VERSION")), 1);
         if let Some(version) = &*self.cluster_version.borrow() {
             exposition
                 .gauge("etcd_cluster_version", "The cluster's version, as a label.")

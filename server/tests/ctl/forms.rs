@@ -136,7 +136,11 @@ fn endpoint_status_has_sixteen_columns() {
         downgrade_info: Some(pb::DowngradeInfo::default()),
         ..pb::StatusResponse::default()
     };
-    let all = Answer::Status(vec![Status { endpoint: "127.0.0.1:2379".into(), answer }]);
+    let all = Answer::Status(vec![Status {
+        endpoint: "127.0.0.1:2379".into(),
+        answer,
+        holdfast_version: String::new(),
+    }]);
     let line = "127.0.0.1:2379, 8, 3.7.1, 3.7.0, 20 kB, 16 kB, 20%, 2.1 GB, true, false, 2, 9, 9, , , false\n";
     assert_eq!(shown(Format::Simple, &all), line);
     let expected = format!(

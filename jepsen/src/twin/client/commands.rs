@@ -7,6 +7,7 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -71,7 +72,8 @@ impl Tools {
             Side::Etcd => Command::new(self.server.with_file_name(name)),
             Side::Holdfast => {
                 let mut command = Command::new(&self.server);
-                command.arg(tool.name());
+                // Under its own name, the program also shows its own version.
+                command.arg0(name);
                 command
             }
         }

@@ -26,7 +26,7 @@ pub(crate) struct Certificate {
     pub names: Names,
     /// The names of the holder and of the issuer in DER. Go compares them byte by byte.
     pub subject: Vec<u8>,
-    pub(super) issuer: Vec<u8>,
+    pub issuer: Vec<u8>,
     /// `None` for an unsupported kind.
     pub key: Option<PublicKey>,
     key_info: Vec<u8>,

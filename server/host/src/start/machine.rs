@@ -259,6 +259,7 @@ impl RealMachine {
         member.spans = exporter.as_ref().map(|exporter| exporter.sink.clone());
         member.connections.keeps_trace_parents = exporter.is_some();
         info!(
+            holdfast_version = env!("CARGO_PKG_VERSION"),
             name = config.name,
             member_id = %Hex(member.boot.member.0),
             cluster_id = %Hex(member.boot.cluster.0),
@@ -276,7 +277,8 @@ impl RealMachine {
         let (cache, answers) = (member.boot.engine.cache.clone(), member.answers.clone());
         let connections = member.ceiling.clone();
         let memory = MemorySources { budget_bytes: budget.0, cache, answers, connections };
-        let metrics = Rc::new(metrics.with_config(config).with_memory(memory));
+        let metrics =
+            Rc::new(metrics.with_config(config).with_memory(memory).with_disk(disk.clone()));
         let log = Rc::new(MemberObserver::new(&member, metrics.clone(), control.clone()));
         let profiles = config.http.profiles && hosting.owns_process;
         let process = ProcessConfig {

@@ -4,7 +4,7 @@
 //! answer, which is encoded and sent as the call's last message.
 
 use bytes::Bytes;
-use holdfast_border::report::{Addition, Question, Report, Withheld};
+use holdfast_border::report::{Addition, OwnVersion, Question, Report, VersionQuestion, Withheld};
 use holdfast_core::api::query::{Answered, Query, Write};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::status::Role;
@@ -35,6 +35,8 @@ pub(super) struct LoggedRequest {
     wants_report: bool,
     /// Whether a Status call asks for the load report.
     wants_load: bool,
+    /// Whether a Status call asks for Holdfast's own version.
+    wants_version: bool,
     pub by: Credential,
 }
 
@@ -58,9 +60,18 @@ pub(super) fn begin(caller: Caller, method: Method, message: Bytes, context: &mu
         method == Method::Status && Question::decode(&message[..]).is_ok_and(|it| it.wants_report);
     let wants_load = method == Method::Status
         && LoadQuestion::decode(&message[..]).is_ok_and(|it| it.wants_load);
+    let wants_version = method == Method::Status
+        && VersionQuestion::decode(&message[..]).is_ok_and(|it| it.wants_version);
     let (len, prefix) = (message.len(), logged_prefix(method, message));
-    let request =
-        LoggedRequest { prefix, len, only_reads, wants_report, wants_load, by: by.clone() };
+    let request = LoggedRequest {
+        prefix,
+        len,
+        only_reads,
+        wants_report,
+        wants_load,
+        wants_version,
+        by: by.clone(),
+    };
     context.open(call, method, CallState::Unary(request));
     if is_read_only_txn {
         context.calls.streams().set_reading(call);
@@ -104,6 +115,10 @@ pub(super) fn answer(stream: StreamId, answered: Answered, context: &mut CallCon
                     Ok(()) => with_report(&message, context),
                     Err(_) => extended(&message, &Withheld { needs_root: true }),
                 };
+            }
+            if let CallState::Unary(LoggedRequest { wants_version: true, .. }) = &call.state {
+                let version = env!("CARGO_PKG_VERSION").to_owned();
+                message = extended(&message, &OwnVersion { version });
             }
             if let CallState::Unary(LoggedRequest { wants_load: true, by, .. }) = &call.state {
                 if let Err(rejection) = context.edge.permit(by, Act::Admin) {

@@ -199,6 +199,8 @@ impl Probe for MemberProbe {
         if let Some(version) = machine::cluster_version(snapshot) {
             self.metrics.set_cluster_version(&format!("{}.{}", version.major, version.minor));
         }
+        let report = services.comparisons().lock().expect("nothing panics with the lock").clone();
+        self.metrics.attention.differs_from_etcd.set(!report.difference.is_empty());
         self.metrics.set_alarms(machine::alarms(snapshot));
         self.metrics.set_edges(counts.edge, counts.heat);
         self.metrics.render(&mut page);

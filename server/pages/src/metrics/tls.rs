@@ -45,7 +45,7 @@ pub fn render(exposition: &mut Exposition<'_>, all: &[(&'static str, Arc<Tallies
     for (endpoint, tallies) in all {
         family.labelled(&labels(endpoint), u64::from(tallies.is_stale.load(Relaxed)));
     }
-    let help = "When the certificate in use ends, in seconds since 1970.";
+    let help = "When the certificate in use or its authority ends, in seconds since 1970.";
     let mut family = exposition.gauge("holdfast_tls_certificate_end_seconds", help);
     for (endpoint, tallies) in all {
         family.labelled(&labels(endpoint), tallies.ends.load(Relaxed));

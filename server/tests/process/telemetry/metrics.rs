@@ -14,7 +14,7 @@ use crate::api::edges::keep_alive;
 use crate::api::keys::all;
 use crate::api::streams::{Watching, watch};
 use crate::proto::etcdserverpb as pb;
-use crate::rig::{delete, get, http_get, put};
+use crate::rig::{Server, ctl, delete, get, has_all, http_get, put};
 
 /// The series that etcd's alert rules and dashboards use: the name, a part of the labels, and the
 /// least value on a member that has done some work.
@@ -130,7 +130,7 @@ pub fn check(ports: &[u16]) {
 }
 
 /// The prefixes of metrics that only some members have.
-const OF_OTHERS: [&str; 2] = ["holdfast_tls_", "holdfast_archive_"];
+const OF_OTHERS: [&str; 3] = ["holdfast_tls_", "holdfast_archive_", "etcd_debugging_server_alarms"];
 
 fn manual(file: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/monitoring").join(file);
@@ -240,4 +240,15 @@ fn bounds_of(buckets: &str) -> Vec<f64> {
         None if buckets.is_empty() => Vec::new(),
         None => vec![0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0],
     }
+}
+
+#[tokio::test]
+async fn the_log_the_metrics_and_the_status_have_holdfasts_own_version() {
+    let (server, version) = (Server::start("own-version", &[]).await, env!("CARGO_PKG_VERSION"));
+    let status = ctl(&server, &["endpoint", "status", "-w", "json"]);
+    has_all(&status, &[&format!(r#""HoldfastVersion":"{version}""#), r#""version":"3.7."#]);
+    has_all(&ctl(&server, &["endpoint", "status", "-w", "table"]), &["HOLDFAST VERSION", version]);
+    let metrics = http_get(server.layout.ports[0].0, "/metrics");
+    has_all(&metrics, &[&format!(r#"holdfast_version{{version="{version}"}} 1"#)]);
+    has_all(&server.said(), &[&format!(r#""holdfast_version":"{version}""#)]);
 }

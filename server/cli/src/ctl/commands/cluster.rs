@@ -8,10 +8,12 @@
 //! Worked example: one of three members is down. `endpoint health` prints two lines to the standard
 //! output, one to the standard error, and `Error: unhealthy cluster`, and its exit code is 1.
 
+use holdfast_border::report::{OwnVersion, VersionQuestion};
 use holdfast_client::client::{Failure, error_text};
 use holdfast_client::exit::Exit;
 use holdfast_client::method;
 use holdfast_net::proto::etcdserverpb as pb;
+use holdfast_net::proto::stub::Rpc;
 use holdfast_settings::go_notation;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -22,6 +24,8 @@ use crate::ctl::client::Client;
 use crate::ctl::print::{Answer, Format, simple};
 use crate::ctl::settings::Settings;
 use crate::ctl::{Session, complain};
+
+const VERSION: Rpc<VersionQuestion, OwnVersion> = Rpc::new(method::STATUS.path);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Health {
@@ -38,6 +42,8 @@ pub struct Health {
 pub struct Status {
     pub endpoint: String,
     pub answer: pb::StatusResponse,
+    /// Empty for etcd, and for a release that does not tell it.
+    pub holdfast_version: String,
 }
 
 pub async fn health(mut session: Session) -> Result<(), Exit> {
@@ -94,9 +100,20 @@ pub fn alarm_text(alarms: &[pb::AlarmMember]) -> String {
 pub async fn status(mut session: Session) -> Result<(), Exit> {
     let settings = Settings::of(&mut session).await?;
     settings.printer.text(&Answer::Status(Vec::new()))?;
-    let ask = async |client: Client| client.ask(&method::STATUS, &pb::StatusRequest {}).await;
+    // Under the name `etcdctl`, the output stays exactly that of etcd's program.
+    let program = std::env::args_os().next().unwrap_or_default();
+    let is_own = std::path::Path::new(&program).ends_with("holdfast");
+    let ask = async |client: Client| {
+        let answer = client.ask(&method::STATUS, &pb::StatusRequest {}).await?;
+        if !is_own || matches!(settings.printer.format, Format::Simple | Format::Fields) {
+            return Ok((answer, String::new()));
+        }
+        let own = client.ask_once(&VERSION, &VersionQuestion { wants_version: true }).await;
+        Ok((answer, own.unwrap_or_default().version))
+    };
     let (answers, failure) = ask_each(&session, &settings, "status", ask).await?;
-    let status = |(endpoint, answer)| Status { endpoint, answer };
+    let status =
+        |(endpoint, (answer, holdfast_version))| Status { endpoint, answer, holdfast_version };
     settings.printer.show(&Answer::Status(answers.into_iter().map(status).collect()))?;
     failure.map_or(Ok(()), |_| Err(Exit::silent(Exit::ERROR)))
 }

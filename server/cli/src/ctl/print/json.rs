@@ -244,6 +244,7 @@ fn status(endpoints: &[Status]) -> Json {
         Object::default()
             .add("Endpoint", of.endpoint.as_str())
             .add("Status", one_status(&of.answer))
+            .opt("HoldfastVersion", of.holdfast_version.as_str())
             .into()
     })
 }

@@ -64,7 +64,7 @@ pub fn hashes(endpoints: &[Hash]) -> Cells {
 }
 
 pub fn status(endpoints: &[Status]) -> Cells {
-    let titles = &[
+    let titles: &[&str] = &[
         "ENDPOINT",
         "ID",
         "VERSION",
@@ -81,8 +81,11 @@ pub fn status(endpoints: &[Status]) -> Cells {
         "ERRORS",
         "DOWNGRADE TARGET VERSION",
         "DOWNGRADE ENABLED",
+        "HOLDFAST VERSION",
     ];
-    (titles, endpoints.iter().map(one_status).collect())
+    let has_own = endpoints.iter().any(|of| !of.holdfast_version.is_empty());
+    let titles = &titles[..titles.len() - usize::from(!has_own)];
+    (titles, endpoints.iter().map(|of| one_status(of)[..titles.len()].to_vec()).collect())
 }
 
 fn one_status(of: &Status) -> Vec<String> {
@@ -106,6 +109,7 @@ fn one_status(of: &Status) -> Vec<String> {
         answer.errors.join(", "),
         downgrade.target_version,
         downgrade.enabled.to_string(),
+        of.holdfast_version.clone(),
     ]
 }
 
