@@ -75,17 +75,20 @@ pub(super) async fn join_on(
     network: &PeerNetwork<'_, impl Runtime>,
 ) -> Result<MemberIdentity, Cause> {
     let others = config.initial_cluster.iter().filter(|member| member.name != config.name);
-    let mut roster = None;
+    let (mut roster, mut reasons) = (None, String::new());
     for url in others.flat_map(|member| &member.peer_urls) {
-        roster = ask(url, network, PATIENCE).await.filter(|roster| !roster.members.is_empty());
+        match try_to_ask(url, network, PATIENCE).await {
+            Ok(list) => roster = Some(list).filter(|list| !list.members.is_empty()),
+            Err(why) => reasons += &format!("; {}: {why}", url.as_str()),
+        }
         if roster.is_some() {
             break;
         }
     }
-    let roster = roster.ok_or_else(|| wrong(
+    let roster = roster.ok_or_else(|| wrong(format!(
         "cannot fetch cluster info from peer urls: could not retrieve cluster information from the \
-         given URLs: check that a member of --initial-cluster runs and can be reached",
-    ))?;
+         given URLs: check that a member of --initial-cluster runs and can be reached{reasons}",
+    )))?;
     let unmatched = unmatched_urls(config, &roster);
     let own = late_names::compared(network.runtime, &unmatched, || find_own(config, &roster))
         .await
@@ -296,21 +299,38 @@ async fn ask(
     network: &PeerNetwork<'_, impl Runtime>,
     patience: Duration,
 ) -> Option<MemberList> {
+    try_to_ask(url, network, patience).await.ok()
+}
+
+async fn try_to_ask(
+    url: &MemberUrl,
+    network: &PeerNetwork<'_, impl Runtime>,
+    patience: Duration,
+) -> Result<MemberList, String> {
     let dialled = network.dial(url.as_str(), patience).await;
     if let Err(Unreached::Tls(error)) = &dialled {
         warn!(peer = url.as_str(), %error, "a peer could not be asked: there is no TLS with it");
     }
-    let (mut stream, mut inquiry) = (dialled.ok()?, MemberListRequest::default());
+    let mut stream = dialled.map_err(|(Unreached::Network(why) | Unreached::Tls(why))| why)?;
+    let mut inquiry = MemberListRequest::default();
     let warn_of_http = |error: &FrameError| {
         if matches!(error, FrameError::NotPeer(Seen::HttpAnswer(_))) {
             warn!(peer = url.as_str(), %error, "a peer could not be asked");
         }
     };
     let answer = async {
-        stream.write_all(&MemberListRequest::question()).await.ok()?;
-        receive(&mut stream, |bytes| inquiry.receive(bytes).inspect_err(warn_of_http)).await.ok()
+        stream.write_all(&MemberListRequest::question()).await.map_err(|it| it.to_string())?;
+        receive(&mut stream, |bytes| inquiry.receive(bytes).inspect_err(warn_of_http)).await
     };
-    network.within(patience, answer).await?
+    // With TLS 1.3, a client learns only after the handshake that its certificate is refused.
+    let explained = |why: String| match url.is_secure() {
+        true => format!(
+            "{why}, so it has probably refused this member's certificate: its log says why. Check \
+             --peer-cert-file here, and --peer-trusted-ca-file and --peer-cert-allowed-* there"
+        ),
+        false => why,
+    };
+    network.within(patience, answer).await.ok_or("no answer")?.map_err(explained)
 }
 
 #[cfg(test)]

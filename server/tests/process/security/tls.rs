@@ -133,6 +133,13 @@ async fn a_member_whose_name_is_not_allowed_logs_the_alert() {
     cluster.members.says(0, "client certificate authentication failed").await;
     cluster.members.says(1, r#""error":"remote error: tls: bad certificate""#).await;
     cluster.members.says(1, "no TLS: remote error: tls: bad certificate").await;
+    cluster.members.kill(1);
+    fs::remove_dir_all(cluster.members.layout.data_dir(1)).expect("it is removed");
+    cluster.start(1, &[&flags[..], &["--initial-cluster-state=existing".to_owned()]].concat());
+    has_all(
+        &cluster.members.ends(1, 1),
+        &["cannot fetch cluster info", "refused this member's certificate"],
+    );
 }
 
 #[tokio::test]
