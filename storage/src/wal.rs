@@ -55,7 +55,6 @@ mod batch;
 mod files;
 mod inspect;
 mod lost_files;
-mod pace;
 mod pending;
 mod pipeline;
 mod read;
@@ -264,7 +263,7 @@ pub struct Wal {
     /// The number and the name of the file written last, so that the name is formatted only once.
     named: Option<(u64, FileName)>,
     flights: VecDeque<Flight>,
-    pace: pace::Pace,
+    pace: pipeline::Pace,
     orders: BTreeMap<u64, Purpose>,
     /// Writes that the disk had no room for, with the numbers of their operations.
     refused: Vec<(u64, DiskOp)>,
@@ -398,7 +397,7 @@ impl Wal {
             next_seq: WalSeq(1),
             hard_state: HardState::default(),
             sealed: false,
-            pace: pace::Pace::default(),
+            pace: pipeline::Pace::default(),
             bodies: Vec::new(),
             blocks: Vec::new(),
             starting: true,

@@ -5,7 +5,7 @@
 //! files.
 //!
 //! Laws:
-//!  1. At most `depth` batches are in flight, and fewer on a slow disk ([`pace`](super::pace)).
+//!  1. At most `depth` batches are in flight, and fewer on a slow disk ([`Pace`]).
 //!  2. A batch settles when it and all earlier batches are written and synced. Also, the
 //!     [`witness`](super::witness) (the file `wal/end`) must name a batch of its segment, and have
 //!     its term and vote. Law 4 adds a condition.
@@ -20,6 +20,8 @@
 //! settles. 5 completes, and both settle. The appends that have arrived meanwhile leave as batch 7
 //! with watermark 6.
 
+mod pace;
+
 use std::io;
 
 use holdfast_core::id::{Index, WalSeq};
@@ -33,6 +35,7 @@ use super::tail::Tail;
 use super::witness::Reached;
 use super::{Flight, Purpose, Segment, Wal, fold, span_of};
 use crate::disk::{BLOCK, Buffer, Disk, DiskOp, Done, FileName, Owner, Token, is_full};
+pub(super) use pace::Pace;
 
 /// The number of buffers of each kind that are kept for reuse, and the largest size of such a
 /// buffer.

@@ -10,7 +10,7 @@
 const FAST_BATCHES: u64 = 3;
 
 #[derive(Debug, Default)]
-pub(super) struct Pace {
+pub(in crate::wal) struct Pace {
     pub is_slow: bool,
     /// The numbers of the newest durable and the newest issued batch at the last tick.
     seen: (u64, u64),
