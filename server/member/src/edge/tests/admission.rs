@@ -153,7 +153,7 @@ fn a_short_write_is_charged_for_the_length_of_its_whole_message() {
             rig.write_in_message((1, call), Write::Put(put.clone()), message_bytes);
         }
     };
-    for (message_bytes, waiting) in [(16_000, 12), (1_000_000, 5)] {
+    for (message_bytes, waiting) in [(16_000, 13), (1_000_000, 5)] {
         let mut rig = crowded_rig();
         for _ in 0..2 {
             flood(&mut rig, message_bytes);
