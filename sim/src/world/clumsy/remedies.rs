@@ -188,19 +188,7 @@ impl Operator<'_> {
             Step::Replace => self.replace(at),
             Step::UpdateUrls => self.update_urls(at),
             Step::CorrectUrls => self.update_urls(chosen),
-            Step::ReplacePeers => {
-                for other in self.site.running() {
-                    let id = self.site.process(other).map(|it| it.id);
-                    if let Some(id) = id.filter(|id| other != at && peers.contains(id)) {
-                        self.site.change_disk(other, None);
-                        self.replace(other);
-                        // Also removed by id: the peer may be listed with another machine's URLs.
-                        if self.site.process(chosen).is_none_or(|it| it.id != id) {
-                            self.remove(id);
-                        }
-                    }
-                }
-            }
+            Step::ReplacePeers => self.replace_peers(at, peers),
             Step::StopAll => (0..self.site.machines.len()).for_each(|at| self.retire(at)),
             Step::Force => {
                 self.site.machines[chosen].slot.forced = true;
@@ -232,6 +220,29 @@ impl Operator<'_> {
     fn retire(&mut self, at: usize) {
         self.site.stop(at);
         (self.site.machines[at].is_in_use, self.site.machines[at].message) = (false, None);
+    }
+
+    /// Replaces the peers that the message of `at` names, whether they run or not.
+    fn replace_peers(&mut self, at: usize, peers: &[MemberId]) {
+        for other in self.site.running() {
+            let id = self.site.process(other).map(|it| it.id);
+            if let Some(id) = id.filter(|id| other != at && peers.contains(id)) {
+                self.site.change_disk(other, None);
+                self.replace(other);
+                // Also removed by id: the peer may be listed with another machine's URLs.
+                if self.site.process(self.chosen).is_none_or(|it| it.id != id) {
+                    self.remove(id);
+                }
+            }
+        }
+        for other in 0..self.site.machines.len() {
+            let is_named =
+                |it: &Member| peers.contains(&it.id) && it.peer_urls == [peer_url(other)];
+            if self.site.process(other).is_none() && self.members().iter().any(is_named) {
+                self.site.change_disk(other, None);
+                self.replace(other);
+            }
+        }
     }
 
     /// Imitates `ctl member replace`. The operator starts the machine even if the command fails.
