@@ -3,6 +3,7 @@
 //! The head of each module lists the faults that it can have.
 
 pub mod clock;
+pub(crate) mod flushes;
 pub mod network;
 pub mod pipe;
 

@@ -112,6 +112,7 @@
 //! | V4 | no owed answer | At the end of a run, no member has owed an answer for longer than a second. | `world/liveness.rs` |
 //! | V5 | watchers catch up | At the end of a run, each watcher has received all its events. | `world/liveness.rs` |
 //! | V6 | decodable events | Clients can decode all watch responses that they receive over HTTP/2. | `traffic/http2.rs` |
+//! | V7 | slow disks | While flushes take up to 1.5 s, the leader stays or hands over once, puts succeed, and leases last. | `world/troubled/slow_disks.rs` |
 //! | P0 | no panic | No member panics. | `world/turn.rs` |
 //! | P1 | no halt | No member stops because of an error, except with the error of its failing disk. | `faults/process_end.rs` |
 //! | P2 | valid messages | Members send only messages that can be decoded, and only to members that exist. | `cluster/peers.rs` |
@@ -523,11 +524,11 @@ pub(crate) fn statement(id: &str) -> &'static str {
 }
 
 /// Laws without a checker. The simulator itself detects when they are broken.
-const LAWS_WITHOUT_CHECKER: [&str; 52] = [
+const LAWS_WITHOUT_CHECKER: [&str; 53] = [
     "B1", "B2", "B3", "B4", "B5", "B6", "D2", "D4", "D5", "D6", "D7", "F1", "P0", "P1", "P2", "W0",
     "R13", "R20", "R21", "R22", "R23", "R24", "T1", "T2", "T3", "V1", "V2", "V3", "V4", "V5", "V6",
     "O0", "O1", "O2", "O3", "O4", "O5", "O6", "O7", "O8", "O9", "N1", "N2", "N3", "C1", "C2", "C3",
-    "C4", "C5", "H4", "O10", "O11",
+    "C4", "C5", "H4", "O10", "O11", "V7",
 ];
 
 pub struct Checkers {

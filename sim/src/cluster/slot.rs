@@ -35,6 +35,7 @@ use crate::context::Context;
 use crate::context::event::Event;
 use crate::hardware::clock::{Clock, Moment};
 use crate::hardware::disk::{Loss, SimDisk};
+use crate::hardware::flushes::Flushes;
 use crate::laws::Seen;
 
 /// A member must have stopped after this many failed writes of its state (law D6).
@@ -128,6 +129,7 @@ pub(crate) struct Slot {
     pub has_refused_log: bool,
     /// No operation of the disk ends while this is set.
     pub is_disk_hung: bool,
+    pub flushes: Flushes,
     /// Whether a fault has damaged the member's files, and they are not repaired yet.
     pub is_damaged: bool,
     /// Whether it has discarded its state to make room for a snapshot, and has no other one yet.
@@ -193,6 +195,7 @@ impl Slot {
             full: false,
             has_refused_log: false,
             is_disk_hung: false,
+            flushes: Flushes::default(),
             is_damaged: false,
             has_discarded_state: false,
             failures_at_start: 0,
@@ -343,7 +346,10 @@ impl Cluster {
         if token.owner == Owner::Wal && slot.failed_log == Some(true) {
             cx.broke("D6", format!("the log of member {member} has failed, and goes on: {file:?}"));
         }
-        let takes = slot.disk.begin(token, op);
+        let flushes = file.is_some()
+            && !matches!(op, DiskOp::Read { .. } | DiskOp::Write { sync: false, .. });
+        let flush = if flushes { slot.flushes.wait(cx.now()) } else { Duration::ZERO };
+        let takes = slot.disk.begin(token, op) + flush;
         if token.owner == Owner::Wal {
             slot.shown.began(cx.now(), file, takes);
         }

@@ -8,7 +8,7 @@ use holdfast_core::support::mutant::Bug;
 use super::Mutant;
 
 #[rustfmt::skip]
-pub const MUTANTS: [Mutant; 177] = [
+pub const MUTANTS: [Mutant; 179] = [
     // A follower acknowledges an entry and loses its power. Then a leader without the entry is
     // elected.
     row(Bug::MessagesBeforeFlush, "R7", 69_000_000_000_897, "messages are sent before the log is flushed"),
@@ -393,6 +393,10 @@ pub const MUTANTS: [Mutant; 177] = [
     row(Bug::WithdrawnMemberGreets, "C1", 25, "a member that has withdrawn greets new connections"),
     // A watch stays open on the member with the hung disk, and gets no events.
     row(Bug::HangingDiskUnnoticed, "C2", 7, "a member whose disk hangs keeps its clients"),
+    // All flushes are slow, and the leader steps down because it hears no majority.
+    row(Bug::HeartbeatAnswersWaitForFlush, "V7", 4, "an answer to a heartbeat waits for the follower's log"),
+    // The leader is killed while all flushes are slow, and each candidacy expires.
+    row(Bug::VotesUseUpTimeout, "V7", 4, "the election timer runs while votes are saved"),
     // No majority has room, and a client cannot send its deletes.
     row(Bug::NeededMemberWithdraws, "C3", 10, "a full member withdraws without the leader's confirmation"),
     // A fourth voter is added while one of three is fenced.

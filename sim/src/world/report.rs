@@ -57,7 +57,7 @@ impl Report {
         let counts = &self.counts;
         if counts.events == 0
             && (counts.two_histories > 0
-                || ["R23", "T3", "O3", "O6", "O10", "C1", "C3", "C4", "C5"]
+                || ["R23", "T3", "O3", "O6", "O10", "C1", "C3", "C4", "C5", "V7"]
                     .iter()
                     .any(|law| counts.compared.contains_key(law)))
         {

@@ -1,5 +1,5 @@
 //! Short runs with members that are up and connected, but cannot follow the log. They check the
-//! laws C1 to C5.
+//! laws C1 to C5, and V7 for slow disks.
 //!
 //! | seeds | script | laws |
 //! |---|---|---|
@@ -7,6 +7,7 @@
 //! | one in 12 | [`deletes`]: a full member that the cluster needs | C3 |
 //! | one in 6 | [`changes`]: an operator changes the membership | C4 |
 //! | one in 12 | [`left_behind`]: the member whose disk has filled first returns | C5 |
+//! | one in 12 | [`slow_disks`]: flushes take up to 1.5 s | V7 |
 //!
 //! A member is *troubled* if the script has given it a [`Trouble`]. The checks never ask a member
 //! for its condition. The laws apply once [`Run::grace`] has passed since the member could know of
@@ -21,6 +22,7 @@ mod changes;
 mod clients;
 mod deletes;
 mod left_behind;
+mod slow_disks;
 mod trouble;
 
 use std::collections::BTreeMap;
@@ -48,8 +50,14 @@ use crate::hardware::clock::Moment;
 use trouble::Trouble;
 
 /// The laws that only these runs check.
-pub(super) const LAWS: [&str; 5] =
-    [clients::CALLS, clients::WATCHES, deletes::LAW, changes::LAW, left_behind::LAW];
+pub(super) const LAWS: [&str; 6] = [
+    clients::CALLS,
+    clients::WATCHES,
+    deletes::LAW,
+    changes::LAW,
+    left_behind::LAW,
+    slow_disks::LAW,
+];
 
 /// The time between two steps of the clients.
 const STEP: Duration = Duration::from_millis(5);
@@ -68,6 +76,7 @@ pub(super) fn follow(options: &RunOptions, report: &mut Report) {
         10 => (&[deletes::LAW], deletes::play),
         5 | 11 => (&[changes::LAW], changes::play),
         8 => (&[left_behind::LAW], left_behind::play),
+        4 => (&[slow_disks::LAW], slow_disks::play),
         _ => return,
     };
     if options.only.is_none_or(|only| laws.contains(&only)) && report.violation.is_none() {

@@ -43,6 +43,20 @@ impl Trouble {
 impl Run {
     /// Makes a member troubled, and waits until it could have noticed that. `writer` is a healthy voter.
     pub(super) fn afflict(&mut self, member: usize, trouble: Trouble, writer: usize) -> Verdict {
+        self.begin_trouble(member, trouble, writer)?;
+        if trouble == Trouble::Stalled {
+            // Until a request times out, the disk may be only slow.
+            self.pause(self.scenario.world.cx.config.limits.request_timeout);
+        }
+        Ok(())
+    }
+
+    pub(super) fn begin_trouble(
+        &mut self,
+        member: usize,
+        trouble: Trouble,
+        writer: usize,
+    ) -> Verdict {
         self.troubled.insert(member, trouble);
         let world = &mut self.scenario.world;
         world.cx.say(|| format!("m{member} gets the trouble {trouble:?}"));
@@ -52,8 +66,6 @@ impl Run {
             Trouble::Stalled => {
                 world.cluster[member].is_disk_hung = true;
                 self.try_put(writer, 1);
-                // Until a request times out, the disk may be only slow.
-                self.pause(self.scenario.world.cx.config.limits.request_timeout);
             }
             Trouble::LacksState => return self.lose_state(member),
             Trouble::Dead => world.faults().crash(member, false, DOWN),
