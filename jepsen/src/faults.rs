@@ -7,7 +7,7 @@
 //! | `testbed` | runs the members, with their network, disks and clocks |
 //! | `injector` | injects faults and heals them |
 //! | `clients` | runs the workloads, and records an operation history (`history`) |
-//! | `go_client` | counts the failed calls and silent watches of etcd's own client |
+//! | `stock_clients` | counts the failed calls and silent watches of stock clients |
 //! | `checkers` | judge an operation history |
 //! | `round` | joins these for one cluster |
 //! | `summary`, `page` | show the results |
@@ -16,7 +16,6 @@
 
 pub(crate) mod checkers;
 pub(crate) mod clients;
-mod go_client;
 pub(crate) mod history;
 pub(crate) mod injector;
 pub(crate) mod kinds;
@@ -26,6 +25,7 @@ pub(crate) mod page;
 mod plan;
 pub(crate) mod programs;
 pub(crate) mod round;
+mod stock_clients;
 mod summary;
 pub(crate) mod testbed;
 
@@ -41,6 +41,7 @@ pub use options::{Network, Options, TlsUse};
 use plan::{Plan, Possible};
 use programs::{Programs, at};
 use round::Record;
+pub use stock_clients::Language;
 pub use summary::Summary;
 
 /// Runs the test, and blocks until it has ended. `progress` gets the lines about each round.
@@ -58,9 +59,11 @@ pub fn run(options: &Options, progress: &mut dyn FnMut(&str)) -> Result<Summary,
         progress(&format!("skipped {}: {reason}", kinds::name(fault)));
         faults.retain(|other| other != fault);
     }
-    if let Some(Err(reason)) = &programs.go_client {
-        progress(&format!("skipped the Go client: {reason}"));
-        summary.skip_go_client(reason);
+    for (language, built) in &programs.stock_clients {
+        if let Err(reason) = built {
+            progress(&format!("skipped the {language:?} client: {reason}"));
+            summary.skip_client(*language, reason);
+        }
     }
     if faults.is_empty() || options.members.is_empty() {
         return Err("nothing can be tested: no fault or no size of cluster is left".to_owned());

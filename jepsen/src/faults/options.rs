@@ -40,10 +40,10 @@ pub struct Options {
     /// The possible locations of a member's log; by default all.
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     pub placements: Vec<Placement>,
-    /// Runs etcd's Go client against all endpoints, and counts its failed calls and silent watches.
-    /// Faults then last four seconds longer. Without Go, this client is skipped.
-    #[arg(long)]
-    pub go_client: bool,
+    /// Runs these stock clients against all endpoints, and counts their failed calls. Faults then last
+    /// four seconds longer. A client whose language is not installed is skipped.
+    #[arg(long, value_name = "LIST", value_delimiter = ',')]
+    pub stock_clients: Vec<super::Language>,
     /// Whether clients and members use TLS.
     #[arg(long, default_value = "mixed")]
     pub tls: TlsUse,
@@ -125,6 +125,7 @@ impl Options {
             ("faults", Some(names(&self.faults))),
             ("workloads", Some(names(&self.workloads))),
             ("placements", Some(names(&self.placements))),
+            ("stock-clients", Some(names(&self.stock_clients))),
             ("tls", (self.tls != TlsUse::Mixed).then(|| name(&self.tls))),
             ("network", (self.network != Network::Auto).then(|| name(&self.network))),
             ("seconds", Some(self.seconds.to_string())),
@@ -132,8 +133,7 @@ impl Options {
         let flags = flags.into_iter().filter_map(|(flag, value)| {
             Some(format!(" --{flag} {}", quoted(value.filter(|value| !value.is_empty())?)))
         });
-        let switches =
-            [("alone", self.alone), ("go-client", self.go_client), ("one-way", self.one_way)];
+        let switches = [("alone", self.alone), ("one-way", self.one_way)];
         let switches =
             switches.iter().filter(|(_, is_on)| *is_on).map(|(is, _)| format!(" --{is}"));
         let flags = String::from_iter(flags.chain(switches));

@@ -1,6 +1,7 @@
 //! Finds or builds the programs of a run, and finds out which faults this machine allows with them.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fmt::Display;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,9 +10,9 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 
-use super::go_client;
 use super::kinds::Fault;
-use super::options::{Network, Options};
+use super::options::{Network, Options, TlsUse};
+use super::stock_clients::Language;
 use super::testbed::volume::FileSystem;
 use super::testbed::{clock, disk, mounts, namespaces};
 use crate::harness::{Process, Side, version};
@@ -33,8 +34,8 @@ pub(super) struct Programs {
     pub earlier: Option<Program>,
     /// The library that shifts clocks.
     pub clock: Option<PathBuf>,
-    /// The Go client if it was asked for, or the reason why it is skipped.
-    pub go_client: Option<Result<PathBuf, String>>,
+    /// The command of each stock client that was asked for, or the reason why it is skipped.
+    pub stock_clients: BTreeMap<Language, Result<Vec<OsString>, String>>,
     pub has_namespaces: bool,
     /// The file systems on which this machine can cut the power.
     pub file_systems: Vec<FileSystem>,
@@ -103,14 +104,22 @@ impl Programs {
             })?,
         };
         let skipped = BTreeMap::new();
-        let go_client = options.go_client.then(|| {
-            let (mut go, program) =
-                go_client::build_in(&fs::canonicalize(scratch).map_err(at(scratch))?);
-            output(&mut go).map(|_| program)
-        });
+        if options.tls != TlsUse::No && options.stock_clients.iter().any(|it| *it != Language::Go) {
+            return Err("only the stock client `go` has TLS: add --tls no".into());
+        }
+        let folder = fs::canonicalize(scratch).map_err(at(scratch))?;
+        let stock_clients =
+            options.stock_clients.iter().map(|it| (*it, it.build(&folder))).collect();
         let (clock, file_systems) = (None, Vec::new());
-        let mut programs =
-            Programs { present, earlier, clock, go_client, has_namespaces, file_systems, skipped };
+        let mut programs = Programs {
+            present,
+            earlier,
+            clock,
+            stock_clients,
+            has_namespaces,
+            file_systems,
+            skipped,
+        };
         for fault in options.faults() {
             if let Err(reason) = programs.enable(fault, scratch) {
                 programs.skipped.insert(fault, reason);

@@ -13,7 +13,6 @@ use holdfast_report::{Finding, Member};
 
 use super::checkers::CHECKERS;
 use super::clients::{Clients, Setting, read_at};
-use super::go_client::{self, Counts, GoClient};
 use super::history::Operation;
 use super::injector::Injector;
 use super::kinds::Fault;
@@ -21,6 +20,7 @@ use super::observer::Observer;
 use super::page;
 use super::plan::{Plan, shuffled};
 use super::programs::Programs;
+use super::stock_clients::{self, Counts, Language, StockClient};
 use super::testbed::{Testbed, on_own_thread};
 use crate::dice::Dice;
 
@@ -65,8 +65,8 @@ pub(crate) struct Episode {
     pub began: Duration,
     /// The longest time without an acknowledged write. `None` if the cluster did not recover.
     pub outage: Option<Duration>,
-    /// What the Go client has noticed, if the run has one.
-    pub noticed: Option<Counts>,
+    /// What each stock client has noticed.
+    pub noticed: Vec<(Language, Counts)>,
 }
 
 /// Plays a round in an empty folder, and judges it. An error means that the round could not begin.
@@ -153,15 +153,15 @@ impl Round<'_> {
     }
 
     async fn episode(&mut self, faults: &[Fault]) -> Result<(), String> {
-        let client = self.injector.testbed.go_client()?;
+        let mut clients = self.injector.testbed.stock_clients()?;
         let mut episode =
-            Episode { faults: Vec::new(), began: self.now(), outage: None, noticed: None };
+            Episode { faults: Vec::new(), began: self.now(), outage: None, noticed: Vec::new() };
         let outcome = async {
             let injected = self.injector.inject(faults, &mut episode.faults).await;
-            // Returns an error of the injection only later, so that the Go client also measures
+            // Returns an error of the injection only later, so that stock clients also measure
             // episodes in which a member has exited by itself, as etcd does.
-            if client.is_some() {
-                tokio::time::sleep(go_client::LONGER).await;
+            if !clients.is_empty() {
+                tokio::time::sleep(stock_clients::LONGER).await;
             }
             injected?;
             if !faults.contains(&Fault::Restore) {
@@ -173,7 +173,8 @@ impl Round<'_> {
         .await;
         let observer = &self.injector.testbed.observer;
         episode.outage = outcome.as_ref().ok().map(|from| observer.longest_gap(*from, self.now()));
-        let noticed = client.map(GoClient::finish).transpose();
+        clients.iter_mut().for_each(StockClient::stop);
+        let noticed: Result<Vec<_>, _> = clients.into_iter().map(StockClient::finish).collect();
         episode.noticed = noticed.clone().unwrap_or_default();
         self.record.episodes.push(episode);
         outcome.and(noticed).map(drop)

@@ -8,9 +8,9 @@ use std::fmt;
 use std::time::Duration;
 
 use super::checkers::CHECKERS;
-use super::go_client::Counts;
 use super::kinds::{Fault, Workload, name};
 use super::round::Record;
+use super::stock_clients::{Counts, Language};
 
 #[derive(Debug, Default)]
 pub struct Summary {
@@ -19,9 +19,9 @@ pub struct Summary {
     failed_seeds: Vec<u64>,
     faults: BTreeMap<Fault, FaultTotals>,
     skipped: BTreeMap<Fault, String>,
-    /// What the Go client has noticed, or why it was skipped.
-    noticed: BTreeMap<Fault, Counts>,
-    go_client_skipped: Option<String>,
+    /// What the stock clients have noticed, or why they were skipped.
+    noticed: BTreeMap<(Fault, Language), Counts>,
+    skipped_clients: BTreeMap<Language, String>,
     checkers: BTreeMap<&'static str, CheckerTotals>,
 }
 
@@ -71,19 +71,21 @@ impl Summary {
         self.faults.entry(fault).or_default().was_missed = true;
     }
 
-    pub(super) fn skip_go_client(&mut self, reason: &str) {
-        self.go_client_skipped = Some(reason.replace('\n', " "));
+    pub(super) fn skip_client(&mut self, language: Language, reason: &str) {
+        self.skipped_clients.insert(language, reason.replace('\n', " "));
     }
 
-    fn write_go_client(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(reason) = &self.go_client_skipped {
-            writeln!(f, "\nGo client: skipped: {reason}")?;
+    fn write_stock_clients(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (language, reason) in &self.skipped_clients {
+            writeln!(f, "\n{language:?} client: skipped: {reason}")?;
         }
         if !self.noticed.is_empty() {
-            writeln!(f, "\n| fault | Go client: failed calls | silent watches |\n|---|---|---|")?;
+            writeln!(f, "\n| fault | client | failed calls | silent watches |\n|---|---|---|---|")?;
         }
-        for (fault, Counts { calls, failed, watches, silent }) in &self.noticed {
-            writeln!(f, "| {} | {failed} of {calls} | {silent} of {watches} |", name(fault))?;
+        for ((fault, language), Counts { calls, failed, watches, silent }) in &self.noticed {
+            let silent =
+                if *watches > 0 { format!("{silent} of {watches}") } else { String::new() };
+            writeln!(f, "| {} | {language:?} | {failed} of {calls} | {silent} |", name(fault))?;
         }
         Ok(())
     }
@@ -111,8 +113,8 @@ impl Summary {
                 totals.survived += usize::from(anomalies == 0 && !has_broken);
                 totals.outages.extend(episode.outage);
                 totals.anomalies += anomalies;
-                if let Some(counts) = episode.noticed {
-                    *self.noticed.entry(*fault).or_default() += counts;
+                for (language, counts) in &episode.noticed {
+                    *self.noticed.entry((*fault, *language)).or_default() += *counts;
                 }
             }
         }
@@ -146,7 +148,7 @@ impl fmt::Display for Summary {
                 "| {name} | {injected} | {survived} | {median} | {longest} | {anomalies} |"
             )?;
         }
-        self.write_go_client(f)?;
+        self.write_stock_clients(f)?;
         writeln!(f, "\n| checker | operations judged | anomalies |\n|---|---|---|")?;
         for (checker, CheckerTotals { is_due, judged, anomalies }) in &self.checkers {
             match *is_due || *judged > 0 || *anomalies > 0 {
@@ -183,16 +185,21 @@ mod tests {
     }
 
     #[test]
-    fn the_summary_has_the_go_clients_counts_for_each_fault_or_says_that_it_was_skipped() {
-        let noticed = Some(Counts { calls: 36, failed: 8, watches: 12, silent: 5 });
-        let episode = |faults| Episode { faults, began: Duration::ZERO, outage: None, noticed };
+    fn the_summary_has_the_stock_clients_counts_for_each_fault_or_says_that_it_was_skipped() {
+        let noticed = [(Language::Go, Counts { calls: 36, failed: 8, watches: 12, silent: 5 })];
+        let episode = |faults| Episode {
+            faults,
+            began: Duration::ZERO,
+            outage: None,
+            noticed: noticed.into(),
+        };
         let episodes = vec![episode(vec![Fault::Kill]), episode(vec![Fault::Kill, Fault::Loss])];
         let mut summary = Summary::default();
-        assert!(!summary.to_string().contains("Go client"), "{summary}");
+        assert!(!summary.to_string().contains("client"), "{summary}");
         summary.add(&Record { episodes, ..Record::default() }, &[], None);
-        let rows = "| kill | 16 of 72 | 10 of 24 |\n| loss | 8 of 36 | 5 of 12 |\n";
+        let rows = "| kill | Go | 16 of 72 | 10 of 24 |\n| loss | Go | 8 of 36 | 5 of 12 |\n";
         assert!(summary.to_string().contains(rows), "{summary}");
-        summary.skip_go_client("why");
+        summary.skip_client(Language::Go, "why");
         assert!(summary.to_string().contains("Go client: skipped: why"), "{summary}");
     }
 
@@ -203,7 +210,7 @@ mod tests {
             faults: vec![fault],
             began,
             outage: Some(seconds(1)),
-            noticed: None,
+            noticed: Vec::new(),
         };
         let episodes = vec![episode(Fault::Kill, seconds(1)), episode(Fault::Pause, seconds(5))];
         let anomalies = vec![("sets", Finding { at: Some(seconds(6)), ..Finding::default() })];

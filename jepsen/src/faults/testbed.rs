@@ -6,7 +6,7 @@ pub(super) mod clock;
 pub(crate) mod disk;
 mod kernel;
 pub(crate) mod mounts;
-pub(super) mod namespaces;
+pub(crate) mod namespaces;
 mod placement;
 mod proxy;
 mod sockets;
@@ -21,11 +21,11 @@ use std::time::Duration;
 
 use holdfast_report::Role;
 
-use super::go_client::GoClient;
 use super::kinds::Fault;
 use super::observer::{Endpoints, Observer};
 use super::plan::Plan;
 use super::programs::{Program, Programs, at};
+use super::stock_clients::StockClient;
 use crate::dice::Dice;
 use crate::harness::{Authority, Cluster, Layout, Signal, Tls, free_port};
 use disk::{Condition, Disk};
@@ -38,7 +38,7 @@ const FLAGS: [&str; 3] =
     ["--heartbeat-interval=50", "--election-timeout=500", "--snapshot-count=200"];
 
 /// The direction from one member to another.
-pub(super) type Link = (usize, usize);
+pub(crate) type Link = (usize, usize);
 
 /// The faults of the network. With network namespaces, only `cut` is supported.
 #[derive(Clone, Default)]
@@ -154,12 +154,13 @@ impl<'a> Testbed<'a> {
         self.url(at, self.cluster.layout.ports[at].1)
     }
 
-    pub fn go_client(&self) -> Result<Option<GoClient>, String> {
-        let Some(Ok(program)) = &self.programs.go_client else { return Ok(None) };
+    pub fn stock_clients(&self) -> Result<Vec<StockClient>, String> {
         let layout = &self.cluster.layout;
         let urls =
             Vec::from_iter((0..self.plan.members).map(|at| self.url(at, layout.ports[at].0)));
-        GoClient::start(program, &urls, &layout.dir.join("tls")).map(Some)
+        let built = self.programs.stock_clients.iter();
+        let built = built.filter_map(|(language, words)| Some((*language, words.as_deref().ok()?)));
+        built.map(|client| StockClient::start(client, &urls, &layout.dir.join("tls"))).collect()
     }
 
     /// The flags that name a member and its cluster. `snapshot restore` takes the same flags.

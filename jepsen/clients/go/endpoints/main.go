@@ -1,4 +1,4 @@
-// A stock client with all endpoints, for one episode of the fault test (jepsen/src/faults/go_client.rs).
+// A stock client with all endpoints, for one episode of the fault test (jepsen/src/faults/stock_clients.rs).
 //
 // It prints "ready" when it has watches on all members. Then it puts and reads until its standard input ends. Its last
 // line has four numbers: calls, failed calls, watches, and silent watches.
