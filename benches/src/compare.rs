@@ -46,7 +46,7 @@ use measure::Measure;
 use outcome::{Kind, Line, Outcome};
 use rows::{Fact, ROWS, Row, Scale, Stage, is_named};
 use stats::{Metric, Pairs, Run, Sample};
-use trials::{backup, benchmark, cliffs, idle, overload, replace, soak};
+use trials::{backup, benchmark, cliffs, idle, overload, replace, soak, sweep};
 
 use crate::loadgen::Tls;
 
@@ -77,6 +77,8 @@ pub enum What {
     Cliffs,
     /// What the store costs under a real Kubernetes control plane, during 90 minutes with incidents.
     ControlPlane,
+    /// What clients notice of slow disks, links and processors. Needs root.
+    Sweep,
 }
 
 /// The settings of a comparison.
@@ -152,6 +154,7 @@ pub struct Options {
     pub archive: bool,
     /// A cgroup. `compare overload` moves the leader into it, and runs all floods at once.
     /// `compare control-plane` creates a child with a memory limit for each Holdfast member.
+    /// `compare sweep` creates children with CPU quotas.
     #[arg(long, value_name = "FOLDER")]
     pub control_group: Option<PathBuf>,
 }
@@ -207,6 +210,7 @@ impl Options {
             What::Soak => vec!["soak"],
             What::Cliffs => cliffs::ids().collect(),
             What::ControlPlane => control_plane::IDS.to_vec(),
+            What::Sweep => sweep::ids().collect(),
         };
         if (self.tls || self.users || self.archive) && self.what != What::Soak {
             return Err("only `compare soak` takes --tls, --users and --archive".to_owned());
@@ -215,9 +219,12 @@ impl Options {
             return Err("only `compare table` takes --equal-rate".to_owned());
         }
         let is_control_plane = self.what == What::ControlPlane;
-        let takes_group = is_control_plane || self.what == What::Overload && self.rows.is_empty();
+        let takes_group = is_control_plane
+            || self.what == What::Sweep
+            || self.what == What::Overload && self.rows.is_empty();
         if self.control_group.is_some() && !takes_group {
-            let commands = "`compare control-plane`, and `compare overload` without --rows,";
+            let commands =
+                "`compare control-plane`, `compare sweep`, and `compare overload` without --rows,";
             return Err(format!("only {commands} take --control-group"));
         }
         if self.nodes.is_some() && !is_control_plane {
@@ -329,6 +336,7 @@ pub fn run(options: &Options) -> Result<bool, String> {
         What::Soak => soak::run(options, &setting)?,
         What::Cliffs => cliffs::run(options, &setting)?,
         What::ControlPlane => control_plane::run(options, &setting)?,
+        What::Sweep => sweep::run(options, &setting)?,
     };
     // The folder stays if other files are in it.
     let _ = fs::remove_dir(&setting.data);

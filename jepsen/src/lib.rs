@@ -19,6 +19,7 @@ pub mod harness;
 pub mod kill;
 #[doc(hidden)]
 pub mod power;
+pub mod sweep;
 #[doc(hidden)]
 pub mod takeover;
 pub mod twin;

@@ -8,6 +8,7 @@ pub(super) mod overload;
 mod relay;
 pub(super) mod replace;
 pub(super) mod soak;
+pub(super) mod sweep;
 
 use std::path::Path;
 use std::process::Command;

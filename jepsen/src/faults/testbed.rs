@@ -9,6 +9,7 @@ pub(crate) mod mounts;
 pub(crate) mod namespaces;
 mod placement;
 mod proxy;
+pub(crate) mod relay;
 mod sockets;
 pub(crate) mod volume;
 mod write_cache;

@@ -1,10 +1,12 @@
-//! The system calls for namespaces and for seccomp's user notifications.
+//! The system calls for namespaces, for TUN devices and for seccomp's user notifications.
 //!
 //! Each function changes only the calling thread. The threads and processes that this thread starts
 //! later inherit the change.
 
 #![expect(unsafe_code, reason = "the standard library lacks these calls; proofs below")]
 
+use std::ffi::CStr;
+use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::path::PathBuf;
@@ -24,6 +26,18 @@ pub(super) fn enter_new_mounts() -> io::Result<()> {
 pub(super) fn enter_network(namespace: &OwnedFd) -> io::Result<()> {
     // SAFETY: the call takes no pointer, and the descriptor is open.
     checked(unsafe { libc::setns(namespace.as_raw_fd(), libc::CLONE_NEWNET) }).map(drop)
+}
+
+/// Makes a TUN device, which lasts until the file is closed. Each read and write is one IP packet.
+pub(super) fn new_tun(name: &CStr) -> io::Result<File> {
+    let file = File::options().read(true).write(true).open("/dev/net/tun")?;
+    // SAFETY: the structure has only numbers and a pointer, for which zeros are valid.
+    let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
+    request.ifr_name.iter_mut().zip(name.to_bytes()).for_each(|(to, byte)| *to = *byte as _);
+    request.ifr_ifru.ifru_flags = (libc::IFF_TUN | libc::IFF_NO_PI) as i16;
+    // SAFETY: the kernel reads and writes one `ifreq`.
+    checked(unsafe { libc::ioctl(file.as_raw_fd(), libc::TUNSETIFF, &raw mut request) })?;
+    Ok(file)
 }
 
 /// Installs a seccomp filter that blocks these system calls until they are answered through the

@@ -1,4 +1,4 @@
-//! Gives each member a network namespace, and drops packets between them.
+//! Gives each member a network namespace, and drops or shapes the packets between them.
 //!
 //! The thread of the round moves into a namespace of its own, which is the router. A veth pair
 //! connects it with each member. No namespace has a name or a link to the machine's network. So
@@ -13,10 +13,11 @@ use std::net::Ipv4Addr;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::process::Command;
 
+use super::relay::{Relay, Shape};
 use super::{Link, kernel, on_own_thread};
 use crate::faults::programs::output;
 
-pub(super) struct Namespaces {
+pub(crate) struct Namespaces {
     members: Vec<OwnedFd>,
     cut: BTreeSet<Link>,
 }
@@ -45,9 +46,26 @@ impl Namespaces {
         self.cut.clone_from(links);
         Ok(())
     }
+
+    /// Sends the packets on these links through a new relay. A router can have only one.
+    pub fn relay(&self, links: &[Link], shape: Shape) -> Result<Relay, String> {
+        let device = kernel::new_tun(c"relay").map_err(|cause| format!("/dev/net/tun: {cause}"))?;
+        // The relay returns packets on another device than the one that leads to their source.
+        for device in ["all", "relay"] {
+            let filter = format!("/proc/sys/net/ipv4/conf/{device}/rp_filter");
+            fs::write(&filter, "0").map_err(|cause| format!("{filter}: {cause}"))?;
+        }
+        let relay = Relay::start(device, shape);
+        ip("link set dev relay up")?;
+        ip("route add default dev relay table 7")?;
+        for (from, to) in links.iter().filter(|link| !self.cut.contains(link)) {
+            ip(&format!("rule add iif member{from} to {} table 7", address(*to)))?;
+        }
+        Ok(relay)
+    }
 }
 
-pub(super) fn address(at: usize) -> Ipv4Addr {
+pub(crate) fn address(at: usize) -> Ipv4Addr {
     Ipv4Addr::new(10, 77, at as u8 + 1, 2)
 }
 

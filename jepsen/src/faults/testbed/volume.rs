@@ -1,4 +1,4 @@
-//! A real file system that can lose its power. It lies on a loop device over the disk of
+//! A real file system that can be slow, or lose its power. It lies on a loop device over the disk of
 //! `write_cache.rs`. This needs root, FUSE, and the `mkfs` of the file system.
 //!
 //! Worked example: `cut`, kill the member, and `restart`. The folder then has what the file system
@@ -7,6 +7,7 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
 use clap::ValueEnum;
 use fuser::BackgroundSession;
@@ -73,6 +74,10 @@ impl Volume {
     /// The number of flushes since the volume was mounted.
     pub fn flushes(&self) -> u64 {
         self.device.cache().flushes
+    }
+
+    pub fn set_flush_time(&self, time: Duration) {
+        self.device.cache().flush_time = time;
     }
 
     /// Lets so many more flushes succeed, and cuts the power during the next one.

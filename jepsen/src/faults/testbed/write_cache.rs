@@ -36,6 +36,7 @@ pub(super) struct WriteCache {
     pub flushes: u64,
     /// The power is cut during the first flush after this number of them.
     pub flushes_max: u64,
+    pub flush_time: Duration,
     /// The number of writes in `unflushed` that came before the cut.
     cut: Option<usize>,
 }
@@ -48,7 +49,8 @@ struct Write {
 
 impl WriteCache {
     pub fn new(image: File) -> WriteCache {
-        WriteCache { image, unflushed: Vec::new(), flushes: 0, flushes_max: u64::MAX, cut: None }
+        let (unflushed, flush_time) = Default::default();
+        WriteCache { image, unflushed, flush_time, flushes: 0, flushes_max: u64::MAX, cut: None }
     }
 
     pub fn cut(&mut self) {
@@ -181,6 +183,8 @@ impl Filesystem for Device {
 
     /// The loop device turns each flush of its file system into this call.
     fn fsync(&self, _: &Request, _: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
+        let time = self.cache().flush_time;
+        std::thread::sleep(time);
         if self.cache().flush() { reply.ok() } else { reply.error(Errno::EIO) }
     }
 }
