@@ -37,7 +37,7 @@ pub struct Limits {
     /// proposals wait.
     pub uncommitted_bytes_max: u64,
     /// Most append messages in flight to one follower, each of at most `entry_bytes_max`. A
-    /// follower with a stalled disk must keep them in memory. More may be in flight if all are small.
+    /// follower with a stalled disk must keep them in memory. Each heartbeat allows one more small one.
     pub append_messages_in_flight_max: usize,
     /// Largest replicated request, in bytes as etcd counts them (`--max-request-bytes`).
     pub request_bytes_max: usize,

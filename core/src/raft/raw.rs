@@ -40,14 +40,12 @@ use crate::id::{Index, MemberId, Position, Term};
 
 mod commit_notices;
 mod resending;
-mod windows;
 
 /// A dummy `pending_snapshot` index that pauses a peer. No acknowledgement reaches this index, so
 /// only [`Raw::resume`] ends the pause.
 const PAUSED: u64 = u64::MAX;
 
-/// The crate's node, and the followers with a wide window (`raw/windows.rs`).
-pub(super) struct Raw(RawNode<Log>, Vec<u64>);
+pub(super) struct Raw(RawNode<Log>);
 
 /// What a leader knows of a member's log.
 #[derive(Clone, Copy)]
@@ -59,8 +57,7 @@ pub(super) struct Progress {
 /// Calls of the crate's documented interface.
 impl Raw {
     pub fn new(config: &Config, log: Log) -> raft::Result<Raw> {
-        let node = RawNode::new(config, log, &slog::Logger::root(slog::Discard, slog::o!()))?;
-        Ok(Raw(node, Vec::new()))
+        RawNode::new(config, log, &slog::Logger::root(slog::Discard, slog::o!())).map(Raw)
     }
 
     pub fn tick(&mut self) {
@@ -72,7 +69,6 @@ impl Raw {
             eraftpb::MessageType::MsgHeartbeatResponse => self.step_heartbeat_response(message),
             eraftpb::MessageType::MsgAppendResponse => self.step_append_response(message),
             eraftpb::MessageType::MsgAppend => self.step_append(message),
-            eraftpb::MessageType::MsgPropose => self.step_proposal(message),
             _ => self.0.step(message),
         }
     }
