@@ -596,11 +596,23 @@ async fn open_route(target: &Route, options: &Options) -> io::Result<Link> {
     if let Some((interval, wait)) = pings(options.keepalive) {
         endpoint = endpoint.http2_keep_alive_interval(interval).keep_alive_timeout(wait);
     }
-    let stream = target.connect().await;
-    let stream = stream.inspect_err(|error| options.secure.explain(target, error))?;
+    let open = async |probe_after| {
+        let stream = target.connect().await;
+        let stream = stream.inspect_err(|error| options.secure.explain(target, error))?;
+        Link::open_probing(stream, &endpoint, options.receive_max, Some(probe_after)).await
+    };
     // Delays the health check of a silent server until all other endpoints have been tried.
-    let probe_after = Some(PATIENCE * 2 * options.endpoints.len() as u32);
-    Link::open_probing(stream, &endpoint, options.receive_max, probe_after).await
+    let (begun, delay) = (Instant::now(), PATIENCE * 2 * options.endpoints.len() as u32);
+    match open(delay).await {
+        // A fenced member closes a silent connection after a second, which may be sooner.
+        Err(error)
+            if error.kind() == io::ErrorKind::UnexpectedEof && begun.elapsed() > PATIENCE =>
+        {
+            tokio::time::sleep(delay.saturating_sub(begun.elapsed())).await;
+            open(Duration::ZERO).await
+        }
+        opened => opened,
+    }
 }
 
 fn metadata(token: &Token) -> MetadataMap {

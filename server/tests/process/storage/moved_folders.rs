@@ -112,7 +112,7 @@ async fn fencing_does_not_report_a_waiting_lock_as_refused_and_ctl_names_the_fen
     refused(waiting.await.expect("no panic"), Code::Unavailable, "etcdserver: server stopped");
     refuses_writes(&mut server).await;
 
-    let endpoints = format!("--endpoints={0},{0}", server.layout.client_url(0));
+    let endpoints = format!("--endpoints={0},{0},{0}", server.layout.client_url(0));
     has_all(&run("ctl", &[&endpoints, "get", "door"]).1, &["this member is fenced"]);
 }
 
