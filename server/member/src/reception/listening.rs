@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use holdfast_net::runtime::Runtime;
+use holdfast_net::runtime::socket::file_of;
 use tracing::{error, info};
 
 use super::{ClientPort, ConnectionAcceptor, ConnectionLimit, Readiness};
@@ -23,11 +24,12 @@ impl<R: Runtime> ConnectionAcceptor<R> {
         door: ClientPort,
         mut limit: ConnectionLimit,
     ) {
-        let door = Rc::new(door);
+        // A unix socket stays, because a new file would lack the permissions that its operator has set.
+        let (may_close, door) = (file_of(&door.address).is_none(), Rc::new(door));
         loop {
             let accepted = tokio::select! {
                 biased;
-                () = self.ready.wait_until(|ready| !ready.listens()) => None,
+                () = self.ready.wait_until(|ready| !ready.listens()), if may_close => None,
                 accepted = limit.accept(&self.runtime, &mut listener) => Some(accepted),
             };
             let Some((stream, place)) = accepted else {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_jepsen::harness::free_port;
 use holdfast_storage::test_aids::skipped;
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, UnixStream};
 
 use super::small_volumes::{MAY_NOT_MOUNT, Small, catches_up, compact, noise};
 use crate::proto::etcdserverpb as pb;
@@ -20,7 +20,12 @@ async fn a_full_member_looks_dead_until_deletes_have_made_room_for_a_snapshot() 
     let (volume, port) = (cluster.layout.data_dir(2), cluster.layout.ports[2].0);
     let Some(_small) = Small::mount(&volume, 128) else { return skipped(MAY_NOT_MOUNT) };
     let metrics = free_port().expect("a port is free");
-    let mut command = cluster.command(2);
+    let (mut command, socket) = (cluster.command(2), cluster.layout.dir.join("socket"));
+    command.arg(format!(
+        "--listen-client-urls={},unix://{}",
+        cluster.client_url(2),
+        socket.display()
+    ));
     cluster.start_as(2, command.arg(format!("--listen-metrics-urls=http://127.0.0.1:{metrics}")));
     cluster.start_missing();
     cluster.wait_until_ready().await.expect("they answer");
@@ -44,6 +49,7 @@ async fn a_full_member_looks_dead_until_deletes_have_made_room_for_a_snapshot() 
     cluster.says(2, "closed a client port").await;
     let refused = TcpStream::connect(("127.0.0.1", port)).await.expect_err("the port is closed");
     assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
+    UnixStream::connect(&socket).await.expect("a unix socket keeps its file");
     has_all(&http_get(metrics, "/livez"), &[" 200 "]);
     has_all(&http_get(metrics, "/readyz"), &[" 503 ", "full"]);
     let series = ["holdfast_withdrawn{reason=\"DiskFull\"} 1\n", "holdfast_disk_free_bytes{"];
