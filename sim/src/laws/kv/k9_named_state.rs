@@ -37,6 +37,8 @@ pub(in crate::laws) struct NamedState {
     filled: BTreeSet<usize>,
     /// The members in `filled` whose disks were filled before a take-over switched to Holdfast's log.
     filled_beside_etcd: BTreeSet<usize>,
+    /// The members whose files the simulator has damaged. They may have lost their state.
+    damaged: BTreeSet<usize>,
 }
 
 impl Default for NamedState {
@@ -47,6 +49,7 @@ impl Default for NamedState {
             leases: vec![(0, 0)],
             filled: BTreeSet::new(),
             filled_beside_etcd: BTreeSet::new(),
+            damaged: BTreeSet::new(),
         }
     }
 }
@@ -68,6 +71,7 @@ impl Checker for NamedState {
                 self.filled.insert(*member);
                 self.filled_beside_etcd.extend(scene.model.is_mixed().then_some(*member));
             }
+            Seen::Damaged { member } => drop(self.damaged.insert(*member)),
             Seen::Asked { op } => {
                 let record = scene.history.record(*op);
                 if is_local(&record.query) && !record.multi_step {
@@ -179,6 +183,9 @@ impl NamedState {
         if self.filled.contains(&member) {
             let troubles = [DiskFull, NoRoomForSnapshot, LacksState, CatchesUp];
             errors.extend(troubles.map(|trouble| Withdrawal::Trouble(trouble).message()));
+        }
+        if self.damaged.contains(&member) {
+            errors.extend([LacksState, CatchesUp].map(|it| Withdrawal::Trouble(it).message()));
         }
         errors
     }
