@@ -5,10 +5,10 @@
 //!
 //! Laws:
 //!  1. A member without a leader does not time out while its own term or vote is not durable.
-//!  2. A member tells its peers once per heartbeat that it is saving its vote, unless its disk hangs. With
-//!     another trouble, it stops after a request timeout. Members without a leader in that term then begin
-//!     their timeouts anew, and so does a leader that hands over to the candidate. So do members of earlier
-//!     terms whose disks are slow: their candidacy would come later, and could only split the votes.
+//!  2. A member tells its peers once per heartbeat that it is saving its vote, unless it has a trouble such as
+//!     a full disk. Members without a leader in that term then begin their timeouts anew, and so does a leader
+//!     that hands over to the candidate. So do members of earlier terms whose disks are slow: their candidacy
+//!     would come later, and could only split the votes.
 //!  3. A leader whose own log is not durable gives a working heir up to a request timeout to flush the last
 //!     entries.
 //!
@@ -25,15 +25,14 @@ use crate::message::{RaftKind, RaftMessage};
 pub(super) struct SlowDisks {
     /// The ticks of a request timeout.
     patience: usize,
-    /// For how many ticks this member has saved its present vote, and has handed over.
-    saving: usize,
+    /// For how many ticks this member has handed over.
     handing_over: usize,
 }
 
 impl SlowDisks {
     pub fn new(limits: &Limits) -> SlowDisks {
         let patience = (limits.request_timeout.as_nanos() / limits.heartbeat.as_nanos()) as usize;
-        SlowDisks { patience, saving: 0, handing_over: 0 }
+        SlowDisks { patience, handing_over: 0 }
     }
 
     /// The most ticks that a slow disk needs for a log batch, if its member still works.
@@ -60,7 +59,6 @@ impl Raft {
         let is_saving = self.is_saving_vote();
         let heir = self.raw.heir();
         let slow = &mut self.slow_disks;
-        slow.saving = if is_saving { slow.saving + 1 } else { 0 };
         slow.handing_over = if heir.is_some() { slow.handing_over + 1 } else { 0 };
         let may_wait = slow.handing_over + self.election_ticks < slow.patience;
         let is_flushing = |heir| self.works(heir) && self.matched(heir) < Some(self.last().index);
@@ -72,9 +70,8 @@ impl Raft {
 
     /// The term and the candidate of a vote that the peers should wait for (law 2).
     pub(crate) fn vote_under_way(&self) -> Option<(Term, MemberId)> {
-        let SlowDisks { patience, saving, .. } = self.slow_disks;
-        let may_end = |it| it != Trouble::DiskHangs && saving <= patience;
-        let tells = self.is_saving_vote() && self.trouble(self.raw.id()).is_none_or(may_end);
+        let can_save = self.trouble(self.raw.id()).is_none_or(|it| it == Trouble::CatchesUp);
+        let tells = self.is_saving_vote() && can_save;
         tells.then_some((self.term(), self.raw.vote()?))
     }
 
