@@ -82,11 +82,13 @@ takeover:
 
 # Who may connect to the members, beside the pods of this release. Each list is a `from` of a NetworkPolicy.
 networkPolicy:
-  enabled: false
+  # Without this value, an installation gets the policy, and an upgrade that would add it is refused.
+  # enabled: true
   # The pods of this namespace.
   clients: [{podSelector: {}}]
   # The pods of all namespaces.
   metrics: [{namespaceSelector: {}}]
+  # Empty means nobody, or the pods that takeover.peerUrls names.
   peers: []
 
 monitoring:

@@ -3,7 +3,7 @@
 import json
 
 from control_plane import ControlPlane
-from tools import ALL_OPTIONS, render, run
+from tools import ALL_OPTIONS, CHART, render, run
 
 VARIANTS = [
     ALL_OPTIONS,
@@ -11,7 +11,7 @@ VARIANTS = [
     "--set=replicas=1,tls.secret=tls,templateOnly=installing",
     "--set=replicas=9,auth.rootPasswordSecret=root,templateOnly=installed",
     "--set=storage.persistent=false,restore.upload=true",
-    "--set=takeover.peerUrls={http://etcd:2380},auth.rootPasswordSecret=root",
+    "--set=takeover.peerUrls={http://etcd-0.etcd:2380},auth.rootPasswordSecret=root",
 ]
 
 
@@ -29,6 +29,22 @@ def check(plane: ControlPlane) -> None:
     as_root = render("--namespace=test", "--set=podSecurityContext.runAsUser=0")
     run(*create, stdin=as_root, refusal="violate PodSecurity")
     print("ok: the same check refuses pods that run as root")
+    policy()
+    print("ok: an upgrade adds the NetworkPolicy only if the operator has chosen it")
+
+
+def policy() -> None:
+    def has_policy(*flags: str, refusal: str = "") -> bool:
+        run("helm", "upgrade", "--install", "holdfast", CHART, "-ntest", "--no-hooks", *flags, refusal=refusal)
+        return bool(run("kubectl", "-ntest", "get", "networkpolicies", "--output=name"))
+
+    assert has_policy() and has_policy()
+    assert not has_policy("--set=networkPolicy.enabled=false")
+    assert not has_policy("--reset-values", refusal="networkPolicy.enabled=true")
+    # Charts up to 0.1.1 have recorded no choice.
+    run("kubectl", "-ntest", "patch", "configmap", "holdfast-members", '--patch={"data": {"NETWORK_POLICY": null}}')
+    assert not has_policy("--reset-values", refusal="networkPolicy.enabled=true")
+    assert has_policy("--set=networkPolicy.enabled=true") and has_policy("--reset-values")
 
 
 def define(group: str, kind: str) -> None:

@@ -65,7 +65,7 @@ def flux(release: Release) -> None:
         (release.folder / "plugin.yaml").write_text(json.dumps({**kind, **plugin}))
         run("helm", "plugin", "install", release.folder)
         renderer = "--post-renderer=kustomize"
-    release.install("replicas=1,networkPolicy.enabled=true,commonLabels.team=a", "--wait", renderer)
+    release.install("replicas=1,commonLabels.team=a", "--wait", renderer)
     with release.step("install and grow behind kustomize", 3):
         release.upgrade("replicas=3", "--wait", renderer)
 

@@ -4,7 +4,7 @@ import json
 import re
 import textwrap
 
-from tools import ALL_OPTIONS, CHART, HERE, ROOT, VERSION, render, run
+from tools import ALL_OPTIONS, CHART, HERE, ROOT, VERSION, Json, render, run
 
 # Values, and a part of their refusal.
 REFUSED = {
@@ -27,8 +27,9 @@ REFUSED = {
     "tls.certManager.issuerRef.kind=Issuer": "issuerRef",
     "restore.upload=true,restore.snapshot=/a": "only one of restore.from",
     "restore.bumpRevision=5": "needs restore.from",
-    "takeover.peerUrls={https://etcd:2380}": "set tls exactly if",
-    "takeover.peerUrls={http://etcd:2380},networkPolicy.enabled=true": "networkPolicy.peers",
+    "takeover.peerUrls={https://etcd-0.etcd:2380}": "set tls exactly if",
+    "takeover.peerUrls={http://etcd-0.etcd:2380,http://10.0.0.1:2380}": "networkPolicy.peers",
+    "takeover.peerUrls={http://etcd-0.example.com:2380}": "networkPolicy.peers",
     "storage.persistent=false,replicas=2": "need storage.persistent",
     "tls.peerSecret=a": "needs tls.secret",
     "extraArgs={--force-new-cluster}": "must not set --force-new-cluster",
@@ -47,6 +48,8 @@ def check() -> None:
     print(f"ok: {len(REFUSED)} wrong values are refused")
     options()
     print("ok: the options are rendered")
+    policy()
+    print("ok: only the namespace reaches the client port, and only members and etcd's pods the peer port")
     founding()
     print("ok: only an installation may found a cluster, and scaling changes no pod")
 
@@ -74,10 +77,36 @@ def options() -> None:
     assert f'holdfast@{digest}"' in other and f"--to-time={time}" in other
 
 
+def policy() -> None:
+    def admitted(*flags: str) -> dict[str, list[Json]]:
+        rules = re.findall(r"port: (\d+)}]\n *from: (.*)", render("--namespace=here", *flags))
+        return {port: json.loads(sources) for port, sources in rules}
+
+    def pod(name: str, namespace: str) -> Json:
+        return {
+            "podSelector": {"matchLabels": {"statefulset.kubernetes.io/pod-name": name}},
+            "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": namespace}},
+        }
+
+    labels = {"app.kubernetes.io/name": "holdfast", "app.kubernetes.io/instance": "kv-holdfast"}
+    release = {"podSelector": {"matchLabels": labels}}
+    members = {"podSelector": {"matchLabels": {**labels, "app.kubernetes.io/component": "member"}}}
+    closed = {"2379": [release, {"podSelector": {}}], "2380": [members], "2381": [members, {"namespaceSelector": {}}]}
+    for values in "replicas=3", "auth.rootPasswordSecret=root", "networkPolicy=null", "networkPolicy.enabled=true":
+        assert admitted(f"--set={values}") == closed, values
+    jobs = re.findall(r"^      labels: (.*)", render("--show-only=templates/jobs.yaml"), re.M)
+    assert jobs and all(labels.items() <= json.loads(job).items() for job in jobs)
+    etcd = "--set=takeover.peerUrls={http://a-0.etcd:2380,http://a-1.etcd.there.svc.cluster.local:2380}"
+    assert admitted(etcd) == {**closed, "2380": [members, pod("a-0", "here"), pod("a-1", "there")]}
+    outside, listed = "--set=takeover.peerUrls={http://etcd:2380}", "--set=networkPolicy.peers[0].ipBlock.cidr=::1/128"
+    assert admitted(outside, listed)["2380"] == [members, {"ipBlock": {"cidr": "::1/128"}}]
+    assert not admitted(outside, "--set=networkPolicy.enabled=false")
+
+
 def founding() -> None:
     assert "STATE: new" in render() and "STATE: new" in render("--set=templateOnly=installing", "--no-hooks")
     for flag in (
-        "--set=takeover.peerUrls={http://etcd:2380}",
+        "--set=takeover.peerUrls={http://etcd-0.etcd:2380}",
         "--set=templateOnly=installed",
         "--set=restore.from=s3://b",
     ):

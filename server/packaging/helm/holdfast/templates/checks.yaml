@@ -58,14 +58,15 @@
 {{- range $takeover }}
   {{- if ne (urlParse .).scheme (include "holdfast.scheme" $) }}
     {{- fail (print "takeover.peerUrls has " . ": set tls exactly if the etcds use TLS among each other") }}
-  {{- else if and ($.Values.networkPolicy).enabled (not $.Values.networkPolicy.peers) }}
-    {{- fail "a take-over needs the pods of etcd in networkPolicy.peers" }}
   {{- else if and $state.members (not (contains ",etcd.0=" $state.members.ETCD_INITIAL_CLUSTER)) }}
     {{- fail "this release has a cluster of its own: install a new release for the take-over" }}
   {{- end }}
 {{- end }}
 
 {{- /* The rest needs a look at the cluster. Under Argo CD, the hook `prepare` compares the values instead. */}}
+{{- if and (eq (include "holdfast.policy" .) "default") (not $state.isNew) (not (has $state.members.NETWORK_POLICY (list "default" "true"))) }}
+  {{- fail "this upgrade would add a NetworkPolicy, which shuts out all clients beyond this namespace: list them in networkPolicy.clients and set networkPolicy.enabled=true, or set networkPolicy.enabled=false to stay open to all pods" }}
+{{- end }}
 {{- $claim := "" }}
 {{- range until (ternary 9 0 (and $state.isNew (not $isTrial))) }}
   {{- $claim = lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (print "data-" $name "-" .) | dig "metadata" "name" $claim }}

@@ -12,6 +12,7 @@ data:
   INSTALLING: "{{ not $state.isFounded }}"
   INSTALLATION: "{{ $state.number }}"
   FIXED_VALUES: {{ include "holdfast.fixedValues" . | quote }}
+  NETWORK_POLICY: "{{ include "holdfast.policy" . }}"
   RENDERING: "{{ include "holdfast.rendering" . }}"
 
 {{- if not (or .Values.templateOnly (include "holdfast.isTrial" .)) }}

@@ -94,6 +94,7 @@ spec:
             {{- /* checks.yaml has compared these values if it could see the cluster. */}}
             {{- if $state.isNew }}
             - {name: WANTED_FIXED_VALUES, value: {{ include "holdfast.fixedValues" $ | quote }}}
+            - {name: WANTED_NETWORK_POLICY, value: "{{ include "holdfast.policy" $ }}"}
             {{- end }}
             {{- end }}
             - name: ETCDCTL_ENDPOINTS
