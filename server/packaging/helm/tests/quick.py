@@ -96,6 +96,8 @@ def policy() -> None:
         assert admitted(f"--set={values}") == closed, values
     jobs = re.findall(r"^      labels: (.*)", render("--show-only=templates/jobs.yaml"), re.M)
     assert jobs and all(labels.items() <= json.loads(job).items() for job in jobs)
+    # Under Argo CD, the hook compares these two.
+    assert '  NETWORK_POLICY: "default"' in render() and 'WANTED_NETWORK_POLICY, value: "default"' in render()
     etcd = "--set=takeover.peerUrls={http://a-0.etcd:2380,http://a-1.etcd.there.svc.cluster.local:2380}"
     assert admitted(etcd) == {**closed, "2380": [members, pod("a-0", "here"), pod("a-1", "there")]}
     outside, listed = "--set=takeover.peerUrls={http://etcd:2380}", "--set=networkPolicy.peers[0].ipBlock.cidr=::1/128"

@@ -15,6 +15,10 @@
 //! Worked example: a first installation has failed, and no member answers. `prepare` lets an upgrade with
 //! the same members pass.
 
+const ADDS_POLICY: &str = "this upgrade would add a NetworkPolicy, which shuts out all clients beyond this \
+                           namespace: list them in networkPolicy.clients and set networkPolicy.enabled=true, \
+                           or set networkPolicy.enabled=false to stay open to all pods";
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hook {
     Prepare,
@@ -53,6 +57,13 @@ impl Release {
                 "these values cannot change from `{applied}` to `{wanted}`: restore into a new release, or \
                  enlarge the claims by hand"
             ));
+        }
+        // Charts up to 0.1.1 were open by default, and have no such entry.
+        if variable("WANTED_NETWORK_POLICY").as_deref() == Some("default")
+            && variable("APPLIED_NETWORK_POLICY").is_none()
+            && variable("APPLIED_ETCD_INITIAL_CLUSTER").is_some()
+        {
+            return Err(ADDS_POLICY.into());
         }
         Ok(match variable("APPLIED_INSTALLING").as_deref() {
             _ if variable("APPLIED_ETCD_INITIAL_CLUSTER").is_none() => Release::Absent,
