@@ -15,13 +15,17 @@
 //!    sends.
 //! 3. A connection may end without TLS's `close_notify`. gRPC and HTTP detect incomplete messages
 //!    themselves.
+//! 4. After its [`Cutoff`] is cut, a stream passes no more bytes in either direction, not even
+//!    those in its buffers.
 //!
 //! Worked example: one `poll_write_vectored` has 16 answers. They become one write to the socket.
 
 use std::io::{self, IoSlice, Read, Write};
 use std::pin::Pin;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 
+use futures_util::task::AtomicWaker;
 use rustls::{AlertDescription, Connection};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
@@ -50,6 +54,22 @@ pub fn remote_error(alert: AlertDescription) -> String {
     format!("remote error: tls: {name}")
 }
 
+/// Lets another thread end a [`TlsStream`], also an idle one. One task must do all of the stream's
+/// reads and writes.
+#[derive(Debug, Default)]
+pub struct Cutoff {
+    why: OnceLock<String>,
+    task: AtomicWaker,
+}
+
+impl Cutoff {
+    /// Makes all reads and writes of the stream fail with this text. Its owner then drops the socket.
+    pub fn cut(&self, why: String) {
+        self.why.get_or_init(|| why);
+        self.task.wake();
+    }
+}
+
 pub struct TlsStream<IO> {
     io: IO,
     session: Box<Connection>,
@@ -57,13 +77,28 @@ pub struct TlsStream<IO> {
     ended: bool,
     /// Whether `close_notify` was sent.
     closed: bool,
+    cutoff: Option<Arc<Cutoff>>,
 }
 
 impl<IO> TlsStream<IO> {
     /// Wraps `io` with the TLS session that began on it. A client's session may not have begun yet.
     pub fn new(io: IO, mut session: Box<Connection>) -> TlsStream<IO> {
         session.set_buffer_limit(Some(PLAIN_MAX));
-        TlsStream { io, session, ended: false, closed: false }
+        TlsStream { io, session, ended: false, closed: false, cutoff: None }
+    }
+
+    /// Lets the stream work only until `cutoff` is cut.
+    #[must_use]
+    pub fn until(self, cutoff: Option<Arc<Cutoff>>) -> TlsStream<IO> {
+        TlsStream { cutoff, ..self }
+    }
+
+    /// Fails if the stream is cut off (law 4). Otherwise a later cut wakes the task.
+    fn check_cutoff(&self, cx: &Context<'_>) -> io::Result<()> {
+        let Some(cutoff) = &self.cutoff else { return Ok(()) };
+        cutoff.task.register(cx.waker());
+        let failure = |why: &String| Err(io::Error::new(io::ErrorKind::InvalidData, why.clone()));
+        cutoff.why.get().map_or(Ok(()), failure)
     }
 
     pub fn session(&self) -> &Connection {
@@ -76,7 +111,7 @@ impl<IO> TlsStream<IO> {
     }
 
     /// Returns the connection and the session, to continue elsewhere. The session contains the
-    /// bytes that were read but not taken.
+    /// bytes that were read but not taken. The caller must pass the [`Cutoff`] on.
     pub fn into_parts(self) -> (IO, Box<Connection>) {
         (self.io, self.session)
     }
@@ -199,6 +234,7 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> AsyncRead for TlsStream<IO> {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let stream = self.get_mut();
+        stream.check_cutoff(cx)?;
         let buffer = buf.initialize_unfilled();
         if buffer.is_empty() {
             return Poll::Ready(Ok(()));
@@ -245,6 +281,7 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TlsStream<IO> {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let stream = self.get_mut();
+        stream.check_cutoff(cx)?;
         // Sends the earlier records before encrypting more, which bounds the buffer (law 1).
         ready!(stream.poll_send(cx))?;
         let count = stream.session.writer().write_vectored(slices)?;
@@ -261,12 +298,14 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TlsStream<IO> {
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let stream = self.get_mut();
+        stream.check_cutoff(cx)?;
         ready!(stream.poll_send(cx))?;
         Pin::new(&mut stream.io).poll_flush(cx)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let stream = self.get_mut();
+        stream.check_cutoff(cx)?;
         if !std::mem::replace(&mut stream.closed, true) {
             stream.session.send_close_notify();
         }

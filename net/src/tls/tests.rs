@@ -127,3 +127,17 @@ async fn a_record_that_cannot_be_decrypted_is_an_error() {
     let error = server.read(&mut [0; 10]).await.expect_err("nobody has encrypted that");
     assert_eq!(error.kind(), io::ErrorKind::InvalidData);
 }
+
+#[tokio::test]
+async fn a_stream_that_is_cut_off_passes_not_even_its_buffered_bytes() {
+    let ([mut client, server], cutoff) = (pair(4096).await, Arc::new(Cutoff::default()));
+    let mut server = server.until(Some(cutoff.clone()));
+    client.write_all(b"ab").await.expect("there is room");
+    assert_eq!(server.read_u8().await.expect("it is not cut yet"), b'a');
+    cutoff.cut("revoked".to_owned());
+    let read = server.read_u8().await.map(drop);
+    let written = server.write_all(b"c").await;
+    for result in [read, written, server.flush().await, server.shutdown().await] {
+        assert_eq!(result.expect_err("it is cut").to_string(), "revoked");
+    }
+}

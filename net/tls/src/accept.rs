@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use holdfast_net::runtime::Runtime;
-use holdfast_net::tls::TlsStream;
+use holdfast_net::tls::{Cutoff, TlsStream};
 use rustls::Connection;
 use tracing::{debug, warn};
 
@@ -33,6 +33,8 @@ pub struct Session {
     pub speaks: Option<Speaks>,
     /// The common name of the client's certificate if it is a user name (`--client-cert-auth`).
     pub user: Option<Arc<str>>,
+    /// Ends the connection when its certificate is revoked. `None` without a revocation list.
+    pub cutoff: Option<Arc<Cutoff>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +47,7 @@ pub enum Speaks {
 impl Session {
     /// Wraps the connection on which the handshake was made.
     pub fn on<IO>(self, io: IO) -> TlsStream<IO> {
-        TlsStream::new(io, self.connection)
+        TlsStream::new(io, self.connection).until(self.cutoff)
     }
 }
 
@@ -58,8 +60,7 @@ pub async fn accept<R: Runtime>(
     first: &[u8],
 ) -> Option<Session> {
     let address = runtime.remote(stream);
-    let credentials = credentials.clone();
-    let mut handshake = Handshake { credentials, role: Role::Server, connection: None };
+    let mut handshake = Handshake::new(credentials, Role::Server);
     let result = tokio::select! {
         biased;
         result = handshake.make(runtime, stream, first) => result,
@@ -120,7 +121,7 @@ fn session(handshake: Handshake) -> Option<Session> {
         Some(b"http/1.1") => Some(Speaks::Http1),
         _ => None,
     };
-    Some(Session { connection, speaks, user: user.map(Arc::from) })
+    Some(Session { connection, speaks, user: user.map(Arc::from), cutoff: handshake.cutoff })
 }
 
 /// Rate-limits the log lines about rejected connections (law 2).

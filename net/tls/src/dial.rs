@@ -22,8 +22,7 @@ pub async fn dial<R: Runtime>(
     mut stream: R::Stream,
     address: &str,
 ) -> Result<TlsStream<R::Stream>, String> {
-    let (credentials, role) = (credentials.clone(), Role::Client(name_of(address)?));
-    let mut handshake = Handshake { credentials, role, connection: None };
+    let mut handshake = Handshake::new(credentials, Role::Client(name_of(address)?));
     match handshake.make(runtime, &mut stream, &[]).await {
         Ok(()) => handshake.on(stream).ok_or_else(|| "the handshake has not begun".to_owned()),
         Err(Failure::Gone(why) | Failure::Refused(why)) => Err(why),

@@ -15,7 +15,7 @@
 use std::sync::Arc;
 
 use holdfast_net::runtime::Runtime;
-use holdfast_net::tls::{TlsStream, remote_error};
+use holdfast_net::tls::{Cutoff, TlsStream, remote_error};
 use rustls::pki_types::ServerName;
 use rustls::server::Acceptor;
 use rustls::{CertificateError, ClientConnection, Connection, Error, NamedGroup, ServerConnection};
@@ -55,9 +55,15 @@ pub(crate) struct Handshake {
     pub role: Role,
     /// `None` before the first step.
     pub connection: Option<Box<Connection>>,
+    /// `None` before the last step, and without a revocation list.
+    pub cutoff: Option<Arc<Cutoff>>,
 }
 
 impl Handshake {
+    pub fn new(credentials: &Arc<Credentials>, role: Role) -> Handshake {
+        Handshake { credentials: credentials.clone(), role, connection: None, cutoff: None }
+    }
+
     /// Makes the handshake. `first` holds the bytes that were already read from `stream`.
     pub async fn make<R: Runtime>(
         &mut self,
@@ -79,7 +85,9 @@ impl Handshake {
                 }
             }
             step.result?;
-            if self.connection.as_ref().is_some_and(|connection| !connection.is_handshaking()) {
+            if let Some(done) = self.connection.as_ref().filter(|it| !it.is_handshaking()) {
+                let admitted = self.credentials.connections.as_ref().map(|open| open.admit(done));
+                self.cutoff = admitted.transpose().map_err(Failure::Refused)?;
                 return Ok(());
             }
             came = receive(stream).await?;
@@ -96,7 +104,7 @@ impl Handshake {
 
     /// Wraps `io` with this handshake's TLS session. `None` before the first step.
     pub fn on<IO>(self, io: IO) -> Option<TlsStream<IO>> {
-        self.connection.map(|connection| TlsStream::new(io, connection))
+        self.connection.map(|connection| TlsStream::new(io, connection).until(self.cutoff))
     }
 }
 

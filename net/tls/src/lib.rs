@@ -7,15 +7,16 @@
 //! ```
 //!
 //! Each handshake checks the files for changes and reads changed ones. A thread does the same every
-//! [`WATCH_EVERY`], so that the log reports bad files early. Neither runs on the driver's thread.
+//! [`WATCH_EVERY`], so that revocations take effect and the log reports bad files even if nobody
+//! connects. Neither runs on the driver's thread.
 //!
 //! TLS records and sockets are in [`holdfast_net::tls`].
 //!
 //! Laws: (1) unusable files never replace usable ones; the log and a metric report them; (2) a
-//! change of files does not affect existing connections; (3) TLS sessions are never resumed, so
-//! each new connection is checked against the current files; (4) each certificate with its key, the
-//! authorities and the revocation lists are reloaded independently, so one unusable file does not
-//! delay the removal of an authority or a revocation.
+//! change of files closes only those connections whose certificates it revokes; (3) TLS sessions are
+//! never resumed, so each new connection is checked against the current files; (4) each certificate
+//! with its key, the authorities and the revocation lists are reloaded independently, so one
+//! unusable file does not delay the removal of an authority or a revocation.
 //!
 //! Worked example: a rotation writes the new certificate, then its key. A handshake in between
 //! finds a certificate and a key that do not belong together. It uses the old ones, and the log
@@ -31,6 +32,7 @@ pub mod names;
 #[doc(hidden)]
 pub mod pem;
 pub mod remote;
+mod revocation;
 pub mod selfsigned;
 pub mod suites;
 pub mod verify;
@@ -49,6 +51,7 @@ use tracing::{info, warn};
 
 use files::{Material, Revoked, Stamp};
 use names::{Allowed, Names};
+use revocation::OpenConnections;
 use suites::Protocol;
 use verify::Trusted;
 #[doc(hidden)]
@@ -275,6 +278,8 @@ pub struct Credentials {
     /// Whether certificates of other members are accepted unchecked: `--peer-auto-tls`.
     trusts_all: bool,
     state: Mutex<State>,
+    /// `None` without a revocation list.
+    connections: Option<OpenConnections>,
     /// Limits how many handshakes use the CPU at once, so that a core stays free for the driver's thread.
     hands: Semaphore,
     tallies: Arc<Tallies>,
@@ -320,6 +325,8 @@ impl Credentials {
             |path: &PathBuf| files::authorities(path, "", true).is_ok_and(|(_, is_cut)| is_cut);
         let is_trust_cut = options.trusted_ca.as_ref().is_some_and(is_cut);
         let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+        let connections =
+            options.revoked.is_some().then(|| OpenConnections::new(revoked.serials.clone()));
         let state = State {
             seen,
             material,
@@ -333,6 +340,7 @@ impl Credentials {
             options,
             trusts_all,
             state: Mutex::new(state),
+            connections,
             hands: Semaphore::new((cores / 2).max(1)),
             tallies: Arc::default(),
             complaints: accept::LogLimit::default(),
@@ -392,6 +400,10 @@ impl Credentials {
         let side = self.options.side.name();
         let (has_changed, mut errors) = state.read(&self.options);
         if has_changed {
+            let closed = self.connections.as_ref().map(|open| open.revoke(&state.revoked.serials));
+            if let Some(count @ 1..) = closed {
+                warn!(endpoint = side, count, "closed connections whose certificates are revoked");
+            }
             match Ready::from(
                 &state.material,
                 &state.revoked.serials,

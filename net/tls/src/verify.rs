@@ -132,7 +132,19 @@ pub enum Trust {
 }
 
 /// The serial numbers of revoked certificates.
-type Serials = Arc<BTreeSet<Vec<u8>>>;
+pub(crate) type Serials = Arc<BTreeSet<Vec<u8>>>;
+
+/// Refuses a chain that has a revoked serial number (law 2), in etcd's words.
+pub(crate) fn check_serials<'a>(
+    chain: impl IntoIterator<Item = &'a Vec<u8>>,
+    revoked: &Serials,
+) -> Result<(), String> {
+    let Some(serial) = chain.into_iter().find(|serial| revoked.contains(*serial)) else {
+        return Ok(());
+    };
+    let digits: String = serial.iter().map(|byte| format!("{byte:02x}")).collect();
+    Err(format!("transport: certificate serial {digits} revoked"))
+}
 
 /// A file of trusted certificates that may change while a client runs.
 #[doc(hidden)]
@@ -235,12 +247,8 @@ impl Trusted {
     /// Refuses a valid chain that has a revoked certificate (law 2), or whose holder's names are not
     /// allowed.
     fn check_lists(&self, sent: &[Certificate]) -> Result<(), Error> {
-        let mut serials = sent.iter().map(|one| &one.names.serial);
-        if let Some(serial) = serials.find(|serial| self.revoked.contains(*serial)) {
-            let digits: String = serial.iter().map(|byte| format!("{byte:02x}")).collect();
-            let why = Refusal(format!("transport: certificate serial {digits} revoked"));
-            return Err(Error::Other(OtherError(Arc::new(why))));
-        }
+        check_serials(sent.iter().map(|one| &one.names.serial), &self.revoked)
+            .map_err(|why| Error::Other(OtherError(Arc::new(Refusal(why)))))?;
         if self.allowed.has(&sent[0].names) { Ok(()) } else { Err(NOT_ALLOWED.into()) }
     }
 }

@@ -193,8 +193,8 @@ impl<R: Runtime> ConnectionAcceptor<R> {
         }
         let session = accept(&self.runtime, credentials, &mut io, &first).await;
         drop(first);
-        let Some(Session { connection, speaks, user }) = session else { return };
-        let stream = Session { connection, speaks, user: None }.on(io);
+        let Some(Session { connection, speaks, user, cutoff }) = session else { return };
+        let stream = Session { connection, speaks, user: None, cutoff: cutoff.clone() }.on(io);
         let identified = match speaks {
             Some(Speaks::Http2) => Some((stream, Bytes::new(), Sniffed::Http2)),
             Some(Speaks::Http1) => Some((stream, Bytes::new(), Sniffed::Http1)),
@@ -208,7 +208,7 @@ impl<R: Runtime> ConnectionAcceptor<R> {
                     return;
                 };
                 let (io, connection) = stream.into_parts();
-                let tls = Some(Session { connection, speaks, user });
+                let tls = Some(Session { connection, speaks, user, cutoff });
                 self.hand_over(Accepted { io, tls, first, place }).await;
             }
             Sniffed::Garbage => {}

@@ -147,6 +147,25 @@ fn a_revoked_client_cannot_resume_its_session() {
     }
 }
 
+#[test]
+fn a_certificate_that_is_revoked_during_its_handshake_is_refused() {
+    let scene = Scene::new(Side::Peers);
+    let name = ServerName::try_from("a").expect("a host");
+    let mut client = Connection::Client(scene.member.dialled(name).expect("it begins"));
+    let mut server = Connection::Server(scene.member.accepted(&[]).expect("it begins"));
+    scene.folder.write("list.crl", scene.one.revoke(1));
+    scene.member.look();
+    while client.is_handshaking() || server.is_handshaking() {
+        pass(&mut client, &mut server).expect("the handshake has the old list");
+        pass(&mut server, &mut client).expect("the handshake has the old list");
+    }
+    let open = scene.member.connections.as_ref().expect("there is a list");
+    for side in [client, server] {
+        let why = open.admit(&side).expect_err("the new list counts");
+        assert_eq!(why, "transport: certificate serial 01 revoked");
+    }
+}
+
 /// A proxy or a mirror keeps its configuration for all its connections.
 #[test]
 fn a_running_client_reloads_its_file_of_authorities() {

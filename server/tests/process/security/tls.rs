@@ -17,10 +17,11 @@ use holdfast_jepsen::harness::{Authority, Issued, Scheme};
 use hyper_util::rt::TokioIo;
 use pb::KvClient;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
 
-use crate::api::streams::Watching;
+use crate::api::streams::{Watching, watch};
 use crate::proto::etcdserverpb as pb;
 use crate::rig::{Cluster, has_all, http_get, put, run};
 use crate::tools::proxies::Proxy;
@@ -61,6 +62,15 @@ impl Secured {
             flags.push(format!("--{side}client-cert-auth=true"));
         }
         flags
+    }
+
+    /// A certificate with this serial number, for a client or a member.
+    fn issue(&self, name: &str, serial: u64) -> Issued {
+        let (certificate, key) = self.authority.make(name, HERE, serial);
+        let path = |end: &str| self.members.layout.dir.join(format!("{name}.{end}"));
+        fs::write(path("crt"), certificate).expect("is written");
+        fs::write(path("key"), key).expect("is written");
+        Issued { certificate: path("crt"), key: path("key") }
     }
 
     fn path(&self, name: &str) -> String {
@@ -209,10 +219,7 @@ async fn a_client_without_a_valid_certificate_is_refused_and_logged() {
     let ca = format!("--cacert={}", cluster.path("ca.crt"));
     let dir = cluster.members.layout.dir.clone();
     let stranger = Authority::new("stranger").issue(&dir, "eve", &[]);
-    let (certificate, key) = cluster.authority.make("mallory", &[], 77);
-    let revoked = Issued { certificate: dir.join("mallory.crt"), key: dir.join("mallory.key") };
-    fs::write(&revoked.certificate, certificate).expect("is written");
-    fs::write(&revoked.key, key).expect("is written");
+    let revoked = cluster.issue("mallory", 77);
     for (shown, why) in [
         (vec![ca], "client didn't provide a certificate"),
         (cluster.shown("ca.crt", &stranger), "UnknownIssuer"),
@@ -228,6 +235,69 @@ async fn a_client_without_a_valid_certificate_is_refused_and_logged() {
         has_all(line, &parts);
     }
     assert_eq!(cluster.ctl(0, &["get", "a"]), "a\n1\n");
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
+async fn a_revocation_closes_the_idle_connections_of_that_client_and_no_others() {
+    let mut cluster = Secured::prepare("tls-revoked-client", 1);
+    let crl = cluster.path("revoked.crl");
+    fs::write(&crl, cluster.authority.revoke(9)).expect("is written");
+    let flags = [format!("--client-crl-file={crl}"), "--client-cert-auth=false".to_owned()];
+    cluster.start(0, &[cluster.mutual(), flags.to_vec()].concat());
+    cluster.ctl(0, &["put", "a", "1"]);
+    let revoked = cluster.shown("ca.crt", &cluster.issue("mallory", 77));
+    let mut watches = Vec::new();
+    // One connection for each edge.
+    for _ in 0..3 {
+        watches.push(Watching::open(cluster.channel(0, &revoked).await, watch("a", 0)).await.0);
+    }
+    let mut http = cluster.target(0, &revoked, true).connect().await.expect("it is let in");
+    let body = r#"{"create_request":{"key":"YQ=="}}"#;
+    let head = format!("POST /v3/watch HTTP/1.1\r\nHost: x\r\nContent-Length: {}", body.len());
+    http.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await.expect("it reads");
+    let mut answer = Vec::new();
+    while !String::from_utf8_lossy(&answer).contains(r#""created":true"#) {
+        assert!(http.read_buf(&mut answer).await.expect("it answers") > 0, "{answer:?}");
+    }
+    let usual = cluster.shown("ca.crt", &cluster.client);
+    let (mut kept, _) = Watching::open(cluster.channel(0, &usual).await, watch("a", 0)).await;
+    fs::write(&crl, cluster.authority.revoke(77)).expect("is written");
+    // A handshake makes the member read the list at once.
+    cluster.ctl(0, &["get", "a"]);
+    for mut watching in watches {
+        let ended = timeout(PATIENCE, watching.responses.message()).await;
+        ended.expect("the watch ends").expect_err("its connection is closed");
+    }
+    timeout(PATIENCE, http.read_to_end(&mut answer)).await.expect("it ends").expect("by a close");
+    cluster.ctl(0, &["put", "a", "2"]);
+    assert_eq!(kept.events(1).await, ["r3 put a=2"]);
+    cluster.members.says(0, "closed connections whose certificates are revoked").await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
+async fn a_revocation_closes_the_connections_to_and_from_that_member() {
+    let mut cluster = Secured::prepare("tls-revoked-member", 2);
+    let crl = cluster.path("revoked.crl");
+    fs::write(&crl, cluster.authority.revoke(9)).expect("is written");
+    cluster.start(0, &[cluster.mutual(), vec![format!("--peer-crl-file={crl}")]].concat());
+    cluster.server = cluster.issue("mallory", 77);
+    cluster.start(1, &cluster.mutual());
+    cluster.ctl(1, &["put", "a", "1"]);
+    fs::write(&crl, cluster.authority.revoke(77)).expect("is written");
+    // Even a failed handshake makes the member read the list at once.
+    let peer_port = TcpStream::connect(("127.0.0.1", cluster.members.layout.ports[0].1));
+    peer_port.expect("it listens").write_all(b"hello").expect("it reads");
+    // Each side dials again only when it has lost its connection.
+    let refusal = "transport: certificate serial 4d revoked";
+    let address = cluster.members.peer_url(1).replace("https://", "");
+    cluster.members.says(0, &format!("no TLS with {address}: {refusal}")).await;
+    cluster.members.says(0, &format!(r#""error":"{refusal}""#)).await;
+    let tls = cluster.shown("ca.crt", &cluster.client);
+    let tls: Vec<&str> = tls.iter().map(String::as_str).collect();
+    let (said, well) = cluster.ctl_as(0, &tls, &["put", "a", "2", "--command-timeout=500ms"]);
+    assert!(!well, "the revoked member is still part of the majority: {said}");
 }
 
 /// The certificates change while a watch is open. The watch goes on, and later clients are checked with
