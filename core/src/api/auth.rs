@@ -191,7 +191,7 @@ pub enum TokenChange {
         token: Secret,
     },
     /// The tokens of a user are void, because it was deleted or has another password.
-    Revoked { user: String },
+    Revoked { user: String, is_deleted: bool },
     /// All tokens are void: authentication was switched off.
     Cleared,
 }

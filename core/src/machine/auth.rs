@@ -157,7 +157,7 @@ fn delete_user(draft: &mut Draft<'_>, name: &str) -> Done {
     }
     known(draft, name)?;
     draft.clear(Table::Users, text(name));
-    draft.token_changed(TokenChange::Revoked { user: name.to_owned() });
+    draft.token_changed(TokenChange::Revoked { user: name.to_owned(), is_deleted: true });
     Ok(changed(draft))
 }
 
@@ -167,7 +167,7 @@ fn change_password(draft: &mut Draft<'_>, name: &str, password: Option<&Secret>)
         user.password = own(password.ok_or(Rejection::NoPasswordUser)?);
     }
     set_user(draft, name, &user);
-    draft.token_changed(TokenChange::Revoked { user: name.to_owned() });
+    draft.token_changed(TokenChange::Revoked { user: name.to_owned(), is_deleted: false });
     Ok(changed(draft))
 }
 

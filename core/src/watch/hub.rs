@@ -39,6 +39,7 @@ use super::own_changes::ChangeRoom;
 use super::ready::ReadyStreams;
 use super::stream::{PollContext, Start, Stream};
 use super::{WatchRequest, WatchResponse, WatchStreamId, send};
+use crate::api::key_range::KeyRange;
 use crate::api::kv::KeyValue;
 use crate::api::response::Event;
 use crate::id::{RevSub, Revision};
@@ -277,13 +278,17 @@ impl Hub {
         state.enqueue(&mut self.ready);
     }
 
-    /// Ends a watcher whose events cannot be read. `None` selects the watcher at which the last
+    /// Ends a watcher, and drops its unsent events. `None` selects the watcher at which the last
     /// [`Hub::poll`] of the stream has failed. The client gets the reason.
-    #[doc(hidden)]
-    pub fn cancel_stuck(&mut self, stream: WatchStreamId, watcher: Option<i64>, reason: &str) {
+    pub fn end_watcher(&mut self, stream: WatchStreamId, watcher: Option<i64>, reason: &str) {
         let Some(state) = self.streams.get_mut(&stream) else { return };
-        state.cancel_stuck(watcher, reason, self.published, &mut self.routes);
+        state.end_watcher(watcher, reason, self.published, &mut self.routes);
         state.enqueue(&mut self.ready);
+    }
+
+    /// The watchers of a stream that may still get events, each with its keys.
+    pub fn watchers(&self, stream: WatchStreamId) -> impl Iterator<Item = (i64, &KeyRange)> {
+        self.streams.get(&stream).into_iter().flat_map(Stream::live_watchers)
     }
 
     /// Whether a stream has so many unsent answers that the session should read no more requests of

@@ -35,6 +35,7 @@ use super::ready::ReadyStreams;
 use super::watcher::{Phase, Watcher};
 use super::watchers::Watchers;
 use super::{WatchCreate, WatchResponse, WatchStreamId, send};
+use crate::api::key_range::KeyRange;
 use crate::api::rejection::Rejection;
 use crate::api::response::Event;
 use crate::id::{RevSub, Revision};
@@ -222,7 +223,7 @@ impl Stream {
 
     /// Ends the given watcher, or with `None` the one whose past events the last poll could not
     /// read. The client gets the reason.
-    pub fn cancel_stuck(
+    pub fn end_watcher(
         &mut self,
         id: Option<i64>,
         reason: &str,
@@ -352,6 +353,12 @@ impl Stream {
     /// Whether a watcher wants the pairs that its events have replaced.
     pub fn wants_previous(&self, id: i64) -> bool {
         self.watchers[id].prev_kv
+    }
+
+    /// The watchers that no compaction has ended, each with its keys.
+    pub fn live_watchers(&self) -> impl Iterator<Item = (i64, &KeyRange)> {
+        let live = self.watchers.iter().filter(|(_, it)| !matches!(it.phase, Phase::Compacted));
+        live.map(|(id, watcher)| (id, &watcher.keys))
     }
 
     /// Number of answers that wait for a poll.

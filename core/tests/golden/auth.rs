@@ -98,7 +98,7 @@ pub fn show(reply: &AuthReply) -> Vec<String> {
 pub fn show_change(change: &TokenChange) -> String {
     match change {
         TokenChange::Assigned { user, token } => format!("  {user} holds {}", text(&token.0)),
-        TokenChange::Revoked { user } => format!("  tokens of {user} are void"),
+        TokenChange::Revoked { user, .. } => format!("  tokens of {user} are void"),
         TokenChange::Cleared => "  all tokens are void".to_owned(),
     }
 }

@@ -15,6 +15,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use holdfast_net::call::{Metadata, StreamId};
 
 /// What a call says about its caller. A token is not verified yet.
@@ -25,6 +26,9 @@ pub enum Credential {
     Token(Token),
     /// The common name in the client certificate of the connection.
     Certificate(Arc<str>),
+    /// A user whom this member has identified earlier in the same call. The call goes on when the
+    /// user's token expires, and has the user's present permissions.
+    User(Bytes),
     /// The call comes from within the process.
     System,
 }

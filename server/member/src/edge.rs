@@ -60,6 +60,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_core::api::auth::AuthState;
 use holdfast_core::api::query::{Answered, Query};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::request::{Ask, Identity, Op};
@@ -98,6 +99,7 @@ pub use readers::{InlineReaders, Readers, Reading, ThreadReaders};
 pub(crate) use repair_wait::{REPAIR_RETRY, RepairWait};
 use state::MemberState;
 use watches::Watches;
+pub(crate) use watches::is_denial;
 
 #[derive(Clone, Debug)]
 pub struct CallQuery {
@@ -223,7 +225,11 @@ impl Edge {
         self.tick(now);
         self.continuation().answer_points();
         let Publication { snapshot, events, tokens, restored } = publication;
+        let before = self.access.state();
         self.access.published(&snapshot, &tokens, restored);
+        if self.access.state() != before {
+            self.watches.check_permissions(before, &tokens, &mut self.access, &snapshot);
+        }
         let previous = self.state.published(snapshot, restored);
         if restored {
             self.calls.restored();
@@ -296,8 +302,8 @@ impl Edge {
 
 impl Edge {
     /// Opens a watch stream. The id must be new.
-    pub(crate) fn open_watch(&mut self, now: Instant, stream: WatchStreamId) {
-        self.watches.hub.open(stream, now);
+    pub fn open_watch(&mut self, now: Instant, stream: WatchStreamId, by: &Credential) {
+        self.watches.open(stream, by, now);
         if (self.calls.reads.takes_pieces)(StreamId(stream.0)) {
             // Watch responses are split at a quarter of the usual size: many streams get the same
             // revision at once, and their responses do not count against the memory for answers.
@@ -383,8 +389,14 @@ impl Edge {
         self.watches.hub.resume(stream);
     }
 
-    pub(crate) fn close_watch(&mut self, stream: WatchStreamId) {
+    pub fn close_watch(&mut self, stream: WatchStreamId) {
         self.watches.close(stream);
+    }
+
+    /// The watch streams that the edge has closed, because authentication was enabled and they have
+    /// no permitted user. Their calls have to end.
+    pub fn take_watches_without_login(&mut self) -> Vec<WatchStreamId> {
+        std::mem::take(&mut self.watches.without_login)
     }
 
     /// The rest of this turn's budget for watches and for other long streams.
@@ -435,7 +447,7 @@ impl Edge {
 
     /// Cancels a watcher because a revision that is sent in pieces has a damaged value.
     pub(crate) fn cancel_damaged(&mut self, stream: WatchStreamId, watcher: i64) {
-        self.watches.hub.cancel_stuck(stream, Some(watcher), watches::DAMAGED);
+        self.watches.hub.end_watcher(stream, Some(watcher), watches::DAMAGED);
     }
 
     /// The most memory that long messages should pin by holding old snapshots.
@@ -488,6 +500,15 @@ impl Edge {
     /// life of the caller's token, if that is valid at the edge's latest known time.
     pub fn user(&mut self, by: &Credential) -> Bytes {
         self.access.identify(by).map_or_else(|_| Bytes::new(), |identity| identity.user)
+    }
+
+    /// The credential for a call that must go on when its token expires.
+    pub(crate) fn lasting(&mut self, by: &Credential) -> Credential {
+        self.access.lasting(by)
+    }
+
+    pub(crate) fn auth_state(&self) -> AuthState {
+        self.access.state()
     }
 
     /// As [`Edge::user`], but it neither verifies nor prolongs a token.

@@ -27,6 +27,7 @@ mod health;
 pub mod learner;
 mod load;
 mod long_messages;
+mod lost_access;
 pub mod multi_step;
 mod multi_step_calls;
 mod own_calls;
@@ -40,6 +41,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_core::api::auth::AuthState;
 use holdfast_core::api::query::{Answered, Query};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::request::Op;
@@ -74,6 +76,8 @@ pub struct EdgeServices {
     own: OwnCalls,
     /// The answers that are being handed out. Kept to reuse its memory.
     answers: Vec<(StreamId, Answered)>,
+    /// The state of authentication for which the open streams were last checked.
+    auth_state: AuthState,
     is_stopping: bool,
     is_withdrawn: bool,
 }
@@ -116,6 +120,7 @@ pub use {
 impl EdgeServices {
     pub fn new(edge: Edge, config: ServicesConfig) -> EdgeServices {
         EdgeServices {
+            auth_state: edge.auth_state(),
             context: CallContext::new(edge, config),
             watches: WatchStreams::default(),
             multi_step: MultiStepCalls::default(),
@@ -231,6 +236,7 @@ impl EdgeServices {
         {
             self.context.calls.streams().drain_present();
         }
+        self.end_unpermitted();
         self.deliver_answers(now);
         self.own.poll_initial_check(&mut self.context.edge);
         self.deliver_watches(now);

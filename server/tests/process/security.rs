@@ -2,6 +2,7 @@
 
 mod advisories;
 mod hostile;
+mod lost_access;
 mod secrets;
 mod tls;
 pub mod users;

@@ -506,7 +506,7 @@ impl TrafficHandler<'_> {
 pub fn token_of(by: &Credential) -> Option<(&str, &str)> {
     match by {
         Credential::Token(token) => Some(("token", &token.0)),
-        Credential::None | Credential::Certificate(_) | Credential::System => None,
+        _ => None,
     }
 }
 

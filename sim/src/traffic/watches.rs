@@ -218,6 +218,11 @@ impl Traffic {
         cx: &mut Context,
     ) {
         self.take_watch_asks(direct, now);
+        for id in direct.edge.take_watches_without_login() {
+            if let Some((client, stream)) = direct.streams.remove(&id) {
+                cx.after(Duration::from_millis(2), Event::WatchBroken { client, stream });
+            }
+        }
         while let Some(id) = direct.edge.next_watch() {
             let Some((client, stream)) = direct.streams.get(&id).copied() else { continue };
             if self.streams[client].in_flight >= WINDOW {
@@ -237,26 +242,25 @@ impl Traffic {
     /// progress notifications, closed streams, and clients that can receive more.
     fn take_watch_asks(&mut self, direct: &mut Direct, now: Instant) {
         for (id, open, requests) in direct.watch_asks.drain(..) {
-            if open {
-                direct.edge.watches().0.open(id, now);
-            }
             let by = &self.watchers[direct.streams[&id].0].by;
+            if open {
+                direct.edge.open_watch(now, id, by);
+            }
             for request in requests {
                 direct.edge.watch(now, id, request, by).expect("a client asks little");
             }
         }
-        let hub = direct.edge.watches().0;
-        hub.tick(now);
+        direct.edge.watches().0.tick(now);
         let watchers = &self.watchers;
         direct.streams.retain(|id, (client, stream)| {
             let alive = watchers[*client].stream == Some(*stream);
             if !alive {
-                hub.close(*id);
+                direct.edge.close_watch(*id);
             }
             alive
         });
         for id in std::mem::take(&mut direct.blocked) {
-            hub.resume(id);
+            direct.edge.watches().0.resume(id);
         }
     }
 

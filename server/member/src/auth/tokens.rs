@@ -47,7 +47,7 @@ impl SimpleTokens {
                         self.assign(now, token, Bytes::copy_from_slice(user.as_bytes()));
                     }
                 }
-                TokenChange::Revoked { user } => {
+                TokenChange::Revoked { user, .. } => {
                     let ends = &mut self.ends;
                     self.users.retain(|token, (holder, end)| {
                         let stays = *holder != user.as_bytes();
@@ -164,7 +164,7 @@ mod tests {
         let mut tokens = SimpleTokens::new(Duration::from_secs(10), 8);
         let all = [assigned("bob", "a.1"), assigned("ann", "b.2"), assigned("bob", "c.3")];
         tokens.follow(at(0), &all);
-        tokens.follow(at(1), &[TokenChange::Revoked { user: "bob".to_owned() }]);
+        tokens.follow(at(1), &[TokenChange::Revoked { user: "bob".to_owned(), is_deleted: false }]);
         assert_eq!(tokens.user(at(1), "a.1"), None);
         assert_eq!(tokens.user(at(1), "c.3"), None);
         assert_eq!(tokens.user(at(1), "b.2"), Some("ann".into()));

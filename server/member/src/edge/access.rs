@@ -128,7 +128,18 @@ impl Access {
                 user: Bytes::copy_from_slice(user.as_bytes()),
                 auth_revision: state.revision,
             }),
+            Credential::User(user) if state.enabled => {
+                Ok(Identity { user: user.clone(), auth_revision: state.revision })
+            }
             _ => Ok(Identity::default()),
+        }
+    }
+
+    /// A credential that outlasts the caller's token. Without a valid token it is `by` itself.
+    pub(super) fn lasting(&mut self, by: &Credential) -> Credential {
+        match (by, self.identify(by)) {
+            (Credential::Token(_), Ok(who)) if !who.user.is_empty() => Credential::User(who.user),
+            _ => by.clone(),
         }
     }
 
@@ -137,6 +148,7 @@ impl Access {
     pub(super) fn name_of(&self, by: &Credential) -> Bytes {
         let name = match (by, &self.tokens) {
             (Credential::Certificate(name), _) => Some(name.as_bytes()),
+            (Credential::User(name), _) => Some(&name[..]),
             (Credential::Token(token), Tokens::Simple(simple)) => simple.holder(&token.0),
             (Credential::Token(token), Tokens::Signed { verified, .. }) => {
                 verified.known(&token.0).map(|claims| &claims.user[..])

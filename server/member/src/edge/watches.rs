@@ -1,9 +1,12 @@
 //! The watch streams of an edge: creates their watchers, and passes each published state to the [`Hub`].
 //!
 //! Laws:
-//!  1. A new watcher needs the permission to read its keys.
+//!  1. A watcher needs the permission to read its keys, in every published state. One that loses
+//!     it is cancelled, and its unsent events are dropped. The end of a token changes nothing.
 //!  2. A watcher that meets a damaged value waits for the repair as long as a range does. Then it
 //!     is cancelled with a reason. It never gets an event that follows the damaged one.
+//!  3. When authentication is enabled, a stream without a permitted user ends as a whole. Clients
+//!     then log in and resume, while they give up on a cancelled watcher.
 //!
 //! Leaves out which watcher gets which event (the hub), and requests that wait for their token
 //! ([`super::calls`]).
@@ -11,9 +14,10 @@
 //! Worked example: bob may read `a`, and asks to watch `a` and `b`. The hub creates the first
 //! watcher. The second is answered as created and cancelled, with the text of the refusal.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use holdfast_core::api::auth::{AuthState, TokenChange};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::response::Event;
 use holdfast_core::machine::guard::Act;
@@ -33,6 +37,10 @@ use crate::auth::Credential;
 /// The edge's hub (its table of watchers), combined with permission checks and snapshots.
 pub(super) struct Watches {
     pub hub: Hub,
+    /// The caller of each stream. Its user replaces a token when a watcher is created.
+    callers: BTreeMap<WatchStreamId, Credential>,
+    /// The streams that were closed for lack of a login (law 3), until their owner ends their calls.
+    pub without_login: Vec<WatchStreamId>,
     /// The streams whose last poll has met damage.
     damaged: BTreeMap<WatchStreamId, RepairWait>,
     /// When the streams in `damaged` are polled again.
@@ -44,7 +52,63 @@ impl Watches {
     /// `patience` is the longest wait for the repair of a value.
     pub fn new(options: HubOptions, snapshot: &Snapshot, patience: Duration) -> Watches {
         let hub = Hub::new(options, snapshot.mark()).with_event_loads();
-        Watches { hub, damaged: BTreeMap::new(), retry_at: Instant::NEVER, patience }
+        Watches {
+            hub,
+            callers: BTreeMap::new(),
+            without_login: Vec::new(),
+            damaged: BTreeMap::new(),
+            retry_at: Instant::NEVER,
+            patience,
+        }
+    }
+
+    pub fn open(&mut self, stream: WatchStreamId, by: &Credential, now: Instant) {
+        self.callers.insert(stream, by.clone());
+        self.hub.open(stream, now);
+    }
+
+    /// Checks all watchers after a change of users, roles or authentication (laws 1 and 3).
+    /// `before` is the previous state of authentication, and `tokens` has the changes since.
+    pub fn check_permissions(
+        &mut self,
+        before: AuthState,
+        tokens: &[TokenChange],
+        access: &mut Access,
+        snapshot: &Snapshot,
+    ) {
+        // A new user with the name of a deleted one must not inherit its watchers.
+        let deleted = tokens.iter().filter_map(|change| match change {
+            TokenChange::Revoked { user, is_deleted: true } => Some(user.as_bytes()),
+            _ => None,
+        });
+        let deleted: BTreeSet<&[u8]> = deleted.collect();
+        let is_enabled = access.state().enabled;
+        let is_new = is_enabled && !before.enabled;
+        let reason = cancel_reason(Rejection::PermissionDenied);
+        let mut without_login = Vec::new();
+        for (stream, by) in &mut self.callers {
+            if matches!(by, Credential::User(name) if deleted.contains(&name[..])) {
+                *by = Credential::None;
+            }
+            if !is_enabled {
+                continue;
+            }
+            let is_anonymous = matches!(by, Credential::None | Credential::Token(_));
+            let watchers = self.hub.watchers(*stream);
+            let denied: Vec<i64> = watchers
+                .filter(|(_, keys)| {
+                    is_anonymous || access.permit(snapshot, by, Act::Range(keys)).is_err()
+                })
+                .map(|(id, _)| id)
+                .collect();
+            if is_new && (is_anonymous || !denied.is_empty()) {
+                without_login.push(*stream);
+            } else {
+                denied.into_iter().for_each(|id| self.hub.end_watcher(*stream, Some(id), &reason));
+            }
+        }
+        without_login.iter().for_each(|stream| self.close(*stream));
+        self.without_login.extend(without_login);
     }
 
     /// Appends the next responses of a stream to `out`. At a damaged value, the stream waits for
@@ -65,7 +129,7 @@ impl Watches {
                 if wait.goes_on(&fault, state.now(), self.patience) {
                     self.retry_at = self.retry_at.min(state.now() + REPAIR_RETRY);
                 } else {
-                    self.hub.cancel_stuck(stream, None, DAMAGED);
+                    self.hub.end_watcher(stream, None, DAMAGED);
                 }
                 Ok(())
             }
@@ -86,10 +150,12 @@ impl Watches {
 
     /// The next time at which the watches have work, even if the driver has no turn.
     pub fn deadline(&self) -> Instant {
-        self.hub.deadline().min(self.retry_at)
+        let ended = if self.without_login.is_empty() { Instant::NEVER } else { Instant(0) };
+        self.hub.deadline().min(self.retry_at).min(ended)
     }
 
     pub fn close(&mut self, stream: WatchStreamId) {
+        self.callers.remove(&stream);
         self.damaged.remove(&stream);
         self.hub.close(stream);
     }
@@ -110,6 +176,12 @@ impl Watches {
             }
             _ => Ok(()),
         };
+        if let (WatchRequest::Create(_), Ok(())) = (&request, permitted)
+            && let Some(caller) = self.callers.get_mut(&stream)
+            && let user @ Credential::User(_) = access.lasting(by)
+        {
+            *caller = user;
+        }
         match permitted {
             Ok(()) => self.hub.request(stream, request, snapshot),
             Err(rejection) => self.refuse(stream, rejection, snapshot),
@@ -165,6 +237,11 @@ impl Watches {
 pub(super) const DAMAGED: &str = "rpc error: code = DataLoss desc = etcdserver: this watch needs a value that is \
                        damaged on the member's disk, and not repaired yet: watch on another member, \
                        or from a later revision";
+
+/// Whether a response ends a watcher whose user has lost the permission.
+pub(crate) fn is_denial(response: &WatchResponse) -> bool {
+    response.canceled && response.cancel_reason == cancel_reason(Rejection::PermissionDenied)
+}
 
 /// Formats a rejection as gRPC for Go prints a status. etcd sends that text to a watcher.
 fn cancel_reason(rejection: Rejection) -> String {

@@ -76,12 +76,20 @@ impl Backups {
         match answered.and_then(|_| Backup::begin(edge.snapshot().clone(), wake, patience)) {
             Ok(backup) => {
                 let (compacted, moved_at) = (edge.snapshot().mark().compacted, context.now());
+                if let Some(CallState::Backup(by)) = context.calls.state_mut(stream) {
+                    *by = context.edge.lasting(by);
+                }
                 self.sending.insert(stream, Sending { backup, compacted, moved_at });
                 context.wake();
             }
             Err(rejection) => context.end(stream, wire::status_of(rejection)),
         }
         None
+    }
+
+    /// Whether a call has passed its check, and is being sent.
+    pub fn is_sending(&self, stream: StreamId) -> bool {
+        self.sending.contains_key(&stream)
     }
 
     /// Whether a piece can be sent without a turn of the driver.

@@ -5,6 +5,8 @@
 //!     internal watch stream. Both end with the call.
 //!  2. A full stream gets no further messages, and its call continues when there is room. Responses
 //!     that were already polled from a watch are still sent, because they cannot be put back.
+//!  3. A call that has begun to watch may wait longer than its token lives. So it goes on as the
+//!     token's user.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -72,6 +74,15 @@ impl MultiStepCalls {
     /// The client's call that an internal call belongs to.
     pub fn owner(&self, call: StreamId) -> Option<StreamId> {
         self.query_owners.get(&call).copied()
+    }
+
+    /// The client's call that an internal watch belongs to.
+    pub fn owner_of_watch(&self, watch: StreamId) -> Option<StreamId> {
+        self.watch_owners.get(&watch).copied()
+    }
+
+    pub fn credential(&self, stream: StreamId) -> Option<&Credential> {
+        self.running.get(&stream).map(|running| &running.by)
     }
 
     /// Takes the answer to an internal call. It is dropped if its multi-step call has ended.
@@ -204,7 +215,8 @@ impl MultiStepCalls {
             fragment: false,
         };
         let (now, id) = (context.now(), WatchStreamId(watch.0));
-        context.edge.open_watch(now, id);
+        running.by = context.edge.lasting(&running.by);
+        context.edge.open_watch(now, id, &running.by);
         let watched = context.edge.watch(now, id, WatchRequest::Create(create), &running.by);
         watched.expect("nothing of a stream that is just open waits");
         context.wake();

@@ -23,7 +23,7 @@ use crate::auth::{Caller, Credential};
 use crate::edge::CallQuery;
 
 pub(super) struct RenewalStream {
-    by: Credential,
+    pub by: Credential,
     unanswered: usize,
     /// Whether the edge has refused the last renewal at once. The refusal is delivered later, like
     /// any answer.

@@ -48,7 +48,7 @@ struct EncodedResponse {
 
 pub(super) fn begin(caller: Caller, context: &mut CallContext) {
     let now = context.arrival_time();
-    context.edge.open_watch(now, WatchStreamId(caller.call.0));
+    context.edge.open_watch(now, WatchStreamId(caller.call.0), &caller.by);
     let revision = context.edge.snapshot().mark().revision;
     let stream = WatchStream { by: caller.by, prefix: None, revision, sent_at: now };
     context.open(caller.call, Method::Watch, CallState::Watch(stream));

@@ -3,19 +3,21 @@
 //!
 //! Law: when the leader changes, values may be left out, but never the newest one. Without a leader
 //! the call waits and sends nothing. If a read is refused, or a compaction cancels the watch, the
-//! call ends without an error, as in etcd.
+//! call ends without an error, as in etcd. The loss of the permission ends it with that error.
 
 use bytes::Bytes;
 use holdfast_core::api::key_range::KeyRange;
 use holdfast_core::api::kv::KeyValue;
 use holdfast_core::api::query::{Answer, Header};
+use holdfast_core::api::rejection::Rejection;
 use holdfast_core::id::Revision;
 use holdfast_core::watch::WatchResponse;
 use holdfast_net::call::GrpcStatus;
 use holdfast_net::proto::v3electionpb as pb;
-use holdfast_net::wire::Origin;
+use holdfast_net::wire::{self, Origin};
 
 use super::{Step, encoded, oldest, over, pair, prefixed, ranged, read, under};
+use crate::edge::is_denial;
 
 #[derive(Debug)]
 pub(super) struct Observe {
@@ -49,6 +51,9 @@ impl Observe {
     }
 
     pub(super) fn watched(&mut self, origin: Origin, response: &WatchResponse) -> Step {
+        if is_denial(response) {
+            return Step::End(wire::status_of(Rejection::PermissionDenied));
+        }
         if response.canceled {
             return over();
         }
@@ -98,7 +103,6 @@ impl Observe {
 #[cfg(test)]
 mod tests {
     use holdfast_core::api::query::{AnswerBody, RangeAnswer};
-    use holdfast_core::api::rejection::Rejection;
     use holdfast_net::call::{Code, Method};
     use holdfast_net::wire::WireLimits;
 

@@ -11,6 +11,7 @@ use holdfast_core::api::request::{KeyRange, Range, SortOrder, SortTarget};
 use holdfast_core::watch::WatchResponse;
 
 use super::{Step, first_pair, prefixed, ranged};
+use crate::edge::is_denial;
 
 /// A client's wait for the deletion of all older keys in its queue.
 #[derive(Debug)]
@@ -53,6 +54,7 @@ impl QueueWait {
         match response.canceled {
             false => Seen::Nothing,
             true if response.compact_revision.0 > 0 => Seen::Lost(Rejection::Compacted.text()),
+            true if is_denial(response) => Seen::Lost(Rejection::PermissionDenied.text()),
             true => Seen::Lost("lost watcher waiting for delete"),
         }
     }

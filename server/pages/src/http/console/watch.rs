@@ -113,14 +113,14 @@ impl Watch {
             bytes += answer.message.len();
             let response = WatchResponse::decode(answer.message)
                 .map_err(|error| Status::internal(error.to_string()))?;
+            if !response.created {
+                self.check_permissions()?;
+            }
             if response.canceled {
                 return Err(Status::aborted(format!(
                     "the member has ended the watch {}",
                     response.cancel_reason
                 )));
-            }
-            if !response.created {
-                self.check_permissions()?;
             }
             let shown: Value =
                 response.events.iter().take(EVENTS_MAX - events).filter_map(event).collect();

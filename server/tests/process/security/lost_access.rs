@@ -1,0 +1,134 @@
+//! Tests of open streams and tokens when access ends, with real processes.
+
+use std::time::Duration;
+
+use pb::watch_request::RequestUnion;
+use pb::{KvClient, LeaseClient, MaintenanceClient, WatchClient};
+use tonic::transport::Channel;
+use tonic::{Code, Request};
+
+use super::users::{log_in, populate, tokio_stream_of, with};
+use crate::proto::stub::Streaming;
+use crate::proto::{etcdserverpb as pb, v3electionpb as election};
+use crate::rig::{Server, ctl, get, put, refused};
+
+const DENIED: &str = "etcdserver: permission denied";
+
+/// A stream with a watcher for each key. An empty token is left out.
+async fn watch(channel: &Channel, token: &str, keys: &[&str]) -> Streaming<pb::WatchResponse> {
+    let creates = keys.iter().map(|key| {
+        let create = pb::WatchCreateRequest { key: key.to_string().into(), ..Default::default() };
+        pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
+    });
+    let request = as_holder(token, tokio_stream_of(creates.collect()));
+    let stream = WatchClient::new(channel.clone()).watch(request).await;
+    let mut stream = stream.expect("opens").into_inner();
+    for _ in keys {
+        assert!(!next(&mut stream).await.canceled);
+    }
+    stream
+}
+
+async fn observe(channel: &Channel, token: &str) -> Streaming<election::LeaderResponse> {
+    let request = as_holder(token, election::LeaderRequest { name: "b".into() });
+    let stream = election::ElectionClient::new(channel.clone()).observe(request).await;
+    let mut stream = stream.expect("opens").into_inner();
+    next(&mut stream).await;
+    stream
+}
+
+fn as_holder<T>(token: &str, request: T) -> Request<T> {
+    if token.is_empty() { Request::new(request) } else { with(token, request) }
+}
+
+async fn next<T: prost::Message + Default>(stream: &mut Streaming<T>) -> T {
+    stream.message().await.expect("goes on").expect("says something")
+}
+
+fn as_root(server: &Server, lines: &[&str]) {
+    for line in lines {
+        ctl(server, &format!("--user=root:r {line}").split(' ').collect::<Vec<_>>());
+    }
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
+async fn a_stream_gets_nothing_after_its_access_has_ended() {
+    let server = Server::start("lost_access", &["--bcrypt-cost=4"]).await;
+    let channel = server.channel().await;
+    ctl(&server, &["put", "b/1", "leader"]);
+    let (mut watched, mut observed) =
+        (watch(&channel, "", &["a"]).await, observe(&channel, "").await);
+    let renewals = tokio_stream_of(vec![pb::LeaseKeepAliveRequest { id: 7 }]);
+    let renewed = LeaseClient::new(channel.clone()).lease_keep_alive(renewals).await;
+    let mut renewed = renewed.expect("opens").into_inner();
+    next(&mut renewed).await;
+    populate(&channel).await;
+    as_root(&server, &["put a secret", "put b/1 secret"]);
+    let log_in_first = "etcdserver: authentication was enabled: log in, and call again";
+    refused(watched.message().await, Code::Unavailable, log_in_first);
+    refused(observed.message().await, Code::Unavailable, log_in_first);
+    refused(renewed.message().await, Code::Unavailable, log_in_first);
+
+    as_root(&server, &["role grant-permission ab read z"]);
+    let bob = log_in(&channel, "bob", "b").await.expect("the right password");
+    let mut watched = watch(&channel, &bob, &["a", "z"]).await;
+    let mut observed = observe(&channel, &bob).await;
+    as_root(
+        &server,
+        &["role revoke-permission ab a c", "put a secret", "put b/1 secret", "put z 1"],
+    );
+    let denied = next(&mut watched).await;
+    assert!(denied.canceled && denied.watch_id == 0 && denied.cancel_reason.ends_with(DENIED));
+    assert_eq!(next(&mut watched).await.watch_id, 1, "the other watcher goes on");
+    refused(observed.message().await, Code::PermissionDenied, DENIED);
+    as_root(&server, &["user delete bob", "put z secret"]);
+    let denied = next(&mut watched).await;
+    assert!(denied.canceled && denied.watch_id == 1, "{denied:?}");
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
+async fn a_snapshot_ends_when_its_user_loses_the_role_root() {
+    let server = Server::start("lost_root", &["--bcrypt-cost=4"]).await;
+    let channel = server.channel().await;
+    // The values must not fit into the buffers of the connection, however they are compressed.
+    let mut rng = holdfast_core::support::rng::Rng::new(1);
+    for key in 0..24 {
+        let value = (0..1 << 17).flat_map(|_| rng.next().to_le_bytes()).collect();
+        let put = pb::PutRequest { value, ..put(&key.to_string(), "") };
+        KvClient::new(channel.clone()).put(put).await.expect("fits");
+    }
+    populate(&channel).await;
+    as_root(&server, &["user grant-role bob root"]);
+    let bob = log_in(&channel, "bob", "b").await.expect("the right password");
+    let saved = MaintenanceClient::new(channel).snapshot(with(&bob, pb::SnapshotRequest {})).await;
+    let mut saved = saved.expect("opens").into_inner();
+    next(&mut saved).await;
+    as_root(&server, &["user revoke-role bob root"]);
+    let end = loop {
+        match saved.message().await {
+            Ok(Some(_)) => {}
+            end => break end,
+        }
+    };
+    refused(end, Code::PermissionDenied, DENIED);
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
+async fn an_expired_token_ends_no_stream() {
+    let server = Server::start("expired_token", &["--bcrypt-cost=4", "--auth-token-ttl=3"]).await;
+    let channel = server.channel().await;
+    ctl(&server, &["put", "b/1", "first"]);
+    populate(&channel).await;
+    let bob = log_in(&channel, "bob", "b").await.expect("the right password");
+    let (mut watched, mut observed) =
+        (watch(&channel, &bob, &["a"]).await, observe(&channel, &bob).await);
+    tokio::time::sleep(Duration::from_millis(3_500)).await;
+    let read = KvClient::new(channel).range(with(&bob, get("a"))).await;
+    refused(read, Code::Unauthenticated, "etcdserver: invalid auth token");
+    as_root(&server, &["role add other", "put a 1", "put b/2 second", "del b/1"]);
+    assert_eq!(next(&mut watched).await.events.len(), 1);
+    assert_eq!(next(&mut observed).await.kv.expect("somebody leads").value, "second");
+}
