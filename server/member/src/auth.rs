@@ -76,6 +76,8 @@ pub struct AuthOptions {
     pub hashes_max: usize,
     /// The most simple tokens. At the limit, a new token replaces the one that would expire first.
     pub tokens_max: usize,
+    /// When the simple tokens expire. All edges of a member share it, and no other member does.
+    pub token_ends: tokens::TokenEnds,
     /// The most calls that wait until this member applies the log entry of their token. Further
     /// calls do not wait: their token is checked at once.
     pub waiting_max: usize,
@@ -101,6 +103,7 @@ impl Default for AuthOptions {
             tokens: TokenOptions::Simple { ttl: SIMPLE_TTL },
             hashes_max: 10_000,
             tokens_max: 100_000,
+            token_ends: tokens::TokenEnds::default(),
             waiting_max: 256,
         }
     }

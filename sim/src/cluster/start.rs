@@ -131,7 +131,9 @@ pub(crate) fn new_edges(
         Some(_) => WriteMemory::new(REQUEST_POOL_BYTES as u64, REQUEST_POOL_BYTES as u64),
         None => WriteMemory::default(),
     };
+    let auth = auth_options();
     let edge_config = |place: usize| EdgeConfig {
+        auth: auth.clone(),
         writes: writes.clone(),
         hash_checks: if place == 0 { cx.config.hash_checks } else { HashChecks::default() },
         compaction_hashes: hashes.clone(),

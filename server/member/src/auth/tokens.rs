@@ -5,7 +5,7 @@
 //!
 //! Laws:
 //!  1. A token expires on a member if it was not used there for its time to live. Each member
-//!     counts on its own.
+//!     counts on its own. Each edge has its own table, but a use at one edge counts for all.
 //!  2. The number of tokens is limited. At the limit, a new token replaces the one that would
 //!     expire first.
 //!  3. All tokens are lost when the process ends, and when a snapshot replaces log entries, because
@@ -15,6 +15,10 @@
 //! members. Bob uses it only on member 2, so it expires on members 1 and 3 after five minutes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,18 +28,69 @@ use holdfast_core::time::Instant;
 
 use super::vault::Vault;
 
+/// The tokens that one edge knows.
 #[derive(Clone, Debug)]
 pub struct SimpleTokens {
     ttl: Duration,
     most: usize,
-    users: BTreeMap<Box<str>, (Bytes, Instant)>,
-    ends: BTreeSet<(Instant, Box<str>)>,
+    shared: TokenEnds,
+    holders: BTreeMap<Box<str>, Holder>,
+    /// The tokens by their ends. A use changes only [`Holder::end`], so these may be too early.
+    queue: BTreeSet<(Instant, Box<str>)>,
+}
+
+#[derive(Clone, Debug)]
+struct Holder {
+    user: Bytes,
+    end: Arc<End>,
+    /// The time under which the token is in the queue.
+    queued: Instant,
+}
+
+/// The time at which a token expires, in nanoseconds. It is 0 once an edge has seen it pass.
+#[derive(Debug, Default)]
+struct End(AtomicU64);
+
+/// Lets the edges of one member find the end of a token. Its clones share it.
+#[derive(Clone, Default)]
+pub struct TokenEnds(Arc<Mutex<BTreeMap<Box<str>, Weak<End>>>>);
+
+impl fmt::Debug for TokenEnds {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("…")
+    }
+}
+
+impl TokenEnds {
+    /// The end of a token. `known` is the number of tokens at the calling edge.
+    fn of(&self, token: &str, known: usize) -> Arc<End> {
+        let mut ends = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if ends.len() > 2 * known {
+            ends.retain(|_, end| end.strong_count() > 0);
+        }
+        ends.get(token).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let end = Arc::default();
+            ends.insert(token.into(), Arc::downgrade(&end));
+            end
+        })
+    }
+}
+
+impl End {
+    /// Moves the end to `until` at least, and returns it. `None` if it has passed. One atomic step
+    /// decides that, so that no edge drops a token that another one prolongs.
+    fn extend(&self, now: Instant, until: Instant) -> Option<Instant> {
+        let next = |end: u64| if end > now.0 { end.max(until.0) } else { 0 };
+        let (Ok(end) | Err(end)) = self.0.fetch_update(Relaxed, Relaxed, |end| Some(next(end)));
+        Some(Instant(next(end))).filter(|end| *end > now)
+    }
 }
 
 impl SimpleTokens {
     /// An empty table for at most `most` tokens.
-    pub fn new(ttl: Duration, most: usize) -> SimpleTokens {
-        SimpleTokens { ttl, most: most.max(1), users: BTreeMap::new(), ends: BTreeSet::new() }
+    pub fn new(ttl: Duration, most: usize, shared: TokenEnds) -> SimpleTokens {
+        let (holders, queue) = Default::default();
+        SimpleTokens { ttl, most: most.max(1), shared, holders, queue }
     }
 
     /// Applies the token changes of log entries.
@@ -48,14 +103,10 @@ impl SimpleTokens {
                     }
                 }
                 TokenChange::Revoked { user, .. } => {
-                    let ends = &mut self.ends;
-                    self.users.retain(|token, (holder, end)| {
-                        let stays = *holder != user.as_bytes();
-                        if !stays {
-                            ends.remove(&(*end, token.clone()));
-                        }
-                        stays
-                    });
+                    let revoked = self.holders.extract_if(.., |_, it| it.user == user.as_bytes());
+                    for (token, holder) in revoked {
+                        self.queue.remove(&(holder.queued, token));
+                    }
                 }
                 TokenChange::Cleared => self.clear(),
             }
@@ -64,47 +115,50 @@ impl SimpleTokens {
 
     /// Removes all tokens (law 3).
     pub fn clear(&mut self) {
-        self.users.clear();
-        self.ends.clear();
+        self.holders.clear();
+        self.queue.clear();
     }
 
     /// The user of a token. The call counts as a use of the token.
     pub fn user(&mut self, now: Instant, token: &str) -> Option<Bytes> {
-        self.expire(now);
-        let (user, end) = self.users.get_mut(token)?;
-        let name: Box<str> = token.into();
-        self.ends.remove(&(*end, name.clone()));
-        *end = now + self.ttl;
-        self.ends.insert((*end, name));
-        Some(user.clone())
+        self.shrink(now, self.most);
+        let holder = self.holders.get(token)?;
+        holder.end.extend(now, now + self.ttl)?;
+        Some(holder.user.clone())
     }
 
     /// The user of a token. This does not count as a use of the token.
     pub(crate) fn holder(&self, token: &str) -> Option<&[u8]> {
-        self.users.get(token).map(|(user, _)| &user[..])
+        self.holders.get(token).map(|holder| &holder.user[..])
     }
 
     fn assign(&mut self, now: Instant, token: &str, user: Bytes) {
-        self.expire(now);
-        while self.users.len() >= self.most
-            && let Some((_, first)) = self.ends.pop_first()
-        {
-            self.users.remove(&first);
-        }
-        let end = now + self.ttl;
-        if let Some((_, before)) = self.users.insert(token.into(), (user, end)) {
-            self.ends.remove(&(before, token.into()));
-        }
-        self.ends.insert((end, token.into()));
+        self.remove(token);
+        self.shrink(now, self.most - 1);
+        let (end, queued) = (self.shared.of(token, self.holders.len()), now + self.ttl);
+        end.0.fetch_max(queued.0, Relaxed);
+        self.holders.insert(token.into(), Holder { user, end, queued });
+        self.queue.insert((queued, token.into()));
     }
 
-    fn expire(&mut self, now: Instant) {
-        while let Some((end, token)) = self.ends.pop_first() {
-            if end > now {
-                self.ends.insert((end, token));
-                return;
+    fn remove(&mut self, token: &str) {
+        if let Some((token, holder)) = self.holders.remove_entry(token) {
+            self.queue.remove(&(holder.queued, token));
+        }
+    }
+
+    /// Removes the expired tokens, and then those that would expire first, until `most` are left.
+    fn shrink(&mut self, now: Instant, most: usize) {
+        while self.queue.first().is_some_and(|(end, _)| *end <= now || self.holders.len() > most) {
+            let (queued, token) = self.queue.pop_first().expect("it has a first");
+            let holder = self.holders.get_mut(&token).expect("a queued token has a holder");
+            match holder.end.extend(now, now).filter(|end| *end > queued) {
+                Some(end) => {
+                    holder.queued = end;
+                    self.queue.insert((end, token));
+                }
+                None => drop(self.holders.remove(&token)),
             }
-            self.users.remove(&token);
         }
     }
 }
@@ -144,24 +198,45 @@ mod tests {
         TokenChange::Assigned { user: user.to_owned(), token: token.into() }
     }
 
+    fn table(most: usize) -> SimpleTokens {
+        SimpleTokens::new(Duration::from_secs(10), most, TokenEnds::default())
+    }
+
     fn at(seconds: u64) -> Instant {
         Instant(seconds * 1_000_000_000)
     }
 
     #[test]
     fn only_a_use_extends_the_life_of_a_token() {
-        let mut tokens = SimpleTokens::new(Duration::from_secs(10), 8);
+        let mut tokens = table(8);
         tokens.follow(at(0), &[assigned("bob", "a.1"), assigned("bob", "b.2")]);
         assert_eq!(tokens.user(at(9), "a.1"), Some("bob".into()));
         assert_eq!(tokens.user(at(10), "b.2"), None, "its time is over");
         assert_eq!(tokens.user(at(18), "a.1"), Some("bob".into()));
         assert_eq!(tokens.user(at(28), "a.1"), None);
-        assert!(tokens.users.is_empty() && tokens.ends.is_empty());
+        assert!(tokens.holders.is_empty() && tokens.queue.is_empty());
+    }
+
+    #[test]
+    fn a_use_at_one_edge_counts_for_the_others() {
+        let mut first = table(8);
+        let mut second = first.clone();
+        for edge in [&mut first, &mut second] {
+            edge.follow(at(0), &[assigned("bob", "a.1"), assigned("bob", "b.2")]);
+        }
+        assert!(first.user(at(9), "a.1").is_some());
+        assert!(second.user(at(18), "a.1").is_some());
+        assert_eq!(second.user(at(18), "b.2"), None);
+        assert_eq!(first.user(at(9), "b.2"), None, "an edge with an older time agrees");
+        assert_eq!(first.user(at(28), "a.1"), None);
+        assert_eq!(second.user(at(28), "a.1"), None);
+        first.follow(at(28), &[assigned("bob", "c.3")]);
+        assert_eq!(first.shared.0.lock().expect("nobody panics").len(), 1);
     }
 
     #[test]
     fn log_entries_revoke_tokens() {
-        let mut tokens = SimpleTokens::new(Duration::from_secs(10), 8);
+        let mut tokens = table(8);
         let all = [assigned("bob", "a.1"), assigned("ann", "b.2"), assigned("bob", "c.3")];
         tokens.follow(at(0), &all);
         tokens.follow(at(1), &[TokenChange::Revoked { user: "bob".to_owned(), is_deleted: false }]);
@@ -170,19 +245,19 @@ mod tests {
         assert_eq!(tokens.user(at(1), "b.2"), Some("ann".into()));
         tokens.follow(at(1), &[TokenChange::Cleared]);
         assert_eq!(tokens.user(at(1), "b.2"), None);
-        assert!(tokens.users.is_empty() && tokens.ends.is_empty());
+        assert!(tokens.holders.is_empty() && tokens.queue.is_empty());
     }
 
     #[test]
     fn at_the_limit_the_token_that_expires_first_is_dropped() {
-        let mut tokens = SimpleTokens::new(Duration::from_secs(10), 2);
+        let mut tokens = table(2);
         tokens.follow(at(0), &[assigned("a", "a.1")]);
         tokens.follow(at(1), &[assigned("b", "b.2")]);
         assert!(tokens.user(at(2), "a.1").is_some());
         tokens.follow(at(3), &[assigned("c", "c.3")]);
         assert_eq!(tokens.user(at(3), "b.2"), None);
         assert!(tokens.user(at(3), "a.1").is_some() && tokens.user(at(3), "c.3").is_some());
-        assert_eq!((tokens.users.len(), tokens.ends.len()), (2, 2));
+        assert_eq!((tokens.holders.len(), tokens.queue.len()), (2, 2));
     }
 
     #[test]

@@ -24,7 +24,7 @@ use holdfast_core::takeover::Rules;
 use holdfast_core::time::Instant;
 
 use crate::auth::jwt::{Claims, Signer};
-use crate::auth::tokens::{self, SimpleTokens};
+use crate::auth::tokens::{self, SimpleTokens, TokenEnds};
 use crate::auth::vault::Vault;
 use crate::auth::verified::VerifiedTokens;
 use crate::auth::{AuthOptions, Credential, SIMPLE_TTL, TokenOptions};
@@ -64,15 +64,18 @@ impl Access {
     /// Starts with the users and roles in `view`.
     pub(super) fn new(options: &AuthOptions, view: &dyn View, vault: Box<dyn Vault>) -> Access {
         let tokens = match &options.tokens {
-            TokenOptions::Simple { ttl } => {
-                Tokens::Simple(SimpleTokens::new(*ttl, options.tokens_max))
-            }
+            TokenOptions::Simple { ttl } => Tokens::Simple(SimpleTokens::new(
+                *ttl,
+                options.tokens_max,
+                options.token_ends.clone(),
+            )),
             TokenOptions::Jwt(signer) => {
                 Tokens::Signed { signer: signer.clone(), verified: VerifiedTokens::default() }
             }
             TokenOptions::Nothing => Tokens::Nothing,
         };
-        let (guard, rescuers) = (Guard::load(view), SimpleTokens::new(SIMPLE_TTL, RESCUERS_MAX));
+        let guard = Guard::load(view);
+        let rescuers = SimpleTokens::new(SIMPLE_TTL, RESCUERS_MAX, TokenEnds::default());
         Access { guard, tokens, rescuers, rules: Rules::of(view), vault, now: Instant(0) }
     }
 
