@@ -115,6 +115,11 @@ pub enum AuthOp {
         /// The auth revision at which the edge has checked the password.
         checked: u64,
     },
+    /// Ends a simple token. Only the console sends it: etcd's API has no such call.
+    LogOut {
+        /// The whole token.
+        token: Secret,
+    },
     UserAdd {
         name: String,
         /// The hash; empty with `no_password`.
@@ -165,6 +170,17 @@ pub enum AuthOp {
     },
 }
 
+impl AuthOp {
+    /// The operation of a login in the log. A login without a user is a logout, because etcd and
+    /// older members can read that: they refuse it, and change nothing.
+    pub fn of_login(user: String, token: Secret, checked: u64) -> AuthOp {
+        match (&user[..], checked) {
+            ("", 0) => AuthOp::LogOut { token },
+            _ => AuthOp::Authenticate { user, token, checked },
+        }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AuthReply {
     Done,
@@ -192,6 +208,8 @@ pub enum TokenChange {
     },
     /// The tokens of a user are void, because it was deleted or has another password.
     Revoked { user: String, is_deleted: bool },
+    /// One token is void, because its holder has logged out.
+    Ended { token: Secret },
     /// All tokens are void: authentication was switched off.
     Cleared,
 }

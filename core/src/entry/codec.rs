@@ -20,7 +20,7 @@
 //!           | 61 from:varint digests:list(u32le)                     (audit)
 //! id       := member:u64le      urls := list(bytes)      version := major:byte minor:byte
 //! auth     := 01 | 02 | 03                                           (enable, disable, status)
-//!           | 04 user:bytes token:bytes checked:varint               (authenticate)
+//!           | 04 user:bytes token:bytes checked:varint         (authenticate; no user and 0: log out)
 //!           | 05 flags name:bytes hash:bytes                  (user add, flag 1: no password)
 //!           | 06 name:bytes | 07 | 08 name:bytes                     (user get, list, delete)
 //!           | 09 flags name:bytes hash:bytes                  (user password, flag 1: not a hash)

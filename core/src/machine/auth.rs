@@ -64,6 +64,10 @@ pub(super) fn perform(draft: &mut Draft<'_>, op: &AuthOp) -> Done {
         AuthOp::Disable => disable(draft),
         AuthOp::Status => Ok(AuthReply::Status(auth_state(draft.view()))),
         AuthOp::Authenticate { user, token, checked } => authenticate(draft, user, token, *checked),
+        AuthOp::LogOut { token } => {
+            draft.token_changed(TokenChange::Ended { token: own(token) });
+            Ok(AuthReply::Done)
+        }
         AuthOp::UserAdd { name, password, no_password } => {
             add_user(draft, name, password, *no_password)
         }

@@ -157,7 +157,7 @@ impl Guard {
 
     fn auth(&mut self, view: &dyn View, who: &Identity, op: &AuthOp) -> Decision {
         match op {
-            AuthOp::Status | AuthOp::Authenticate { .. } => Ok(()),
+            AuthOp::Status | AuthOp::Authenticate { .. } | AuthOp::LogOut { .. } => Ok(()),
             AuthOp::UserGet { name } if name.as_bytes() == who.user => Ok(()),
             AuthOp::RoleGet { name } if self.holds(view, who, name) => Ok(()),
             AuthOp::Enable

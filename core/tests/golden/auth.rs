@@ -99,6 +99,7 @@ pub fn show_change(change: &TokenChange) -> String {
     match change {
         TokenChange::Assigned { user, token } => format!("  {user} holds {}", text(&token.0)),
         TokenChange::Revoked { user, .. } => format!("  tokens of {user} are void"),
+        TokenChange::Ended { token } => format!("  {} is void", text(&token.0)),
         TokenChange::Cleared => "  all tokens are void".to_owned(),
     }
 }

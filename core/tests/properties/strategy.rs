@@ -173,7 +173,8 @@ fn auth() -> impl Strategy<Value = Op> {
         (some(), proptest::option::of(secret()))
             .prop_map(|(name, password)| AuthOp::UserChangePassword { name, password }),
         (some(), secret(), any::<u64>())
-            .prop_map(|(user, token, checked)| { AuthOp::Authenticate { user, token, checked } }),
+            .prop_map(|(user, token, checked)| AuthOp::of_login(user, token, checked)),
+        secret().prop_map(|token| AuthOp::LogOut { token }),
         (some(), proptest::option::of(permission))
             .prop_map(|(role, permission)| AuthOp::RoleGrantPermission { role, permission }),
         (some(), bytes(), bytes()).prop_map(|(role, key, range_end)| {

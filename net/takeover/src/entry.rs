@@ -148,7 +148,7 @@ fn operation(
     let op = match envelope {
         Envelope { login: Some(Login { user, token }), .. } => {
             let user = String::from_utf8_lossy(&user).into_owned();
-            Op::Auth(AuthOp::Authenticate { user, token: Secret(token), checked: 0 })
+            Op::Auth(AuthOp::of_login(user, Secret(token), 0))
         }
         Envelope { version: Some(set), .. } => Op::ClusterVersion(version(&set.text)?),
         Envelope { downgrade: Some(set), .. } => {

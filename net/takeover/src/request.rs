@@ -107,6 +107,9 @@ fn auth(op: AuthOp, out: &mut Vec<u8>) {
         AuthOp::Authenticate { user, token, .. } => {
             field(1012, &Login { user: user.into(), token: token.0 }, out)
         }
+        AuthOp::LogOut { token } => {
+            field(1012, &Login { user: Default::default(), token: token.0 }, out)
+        }
         AuthOp::UserAdd { name, password, no_password } => {
             let (hashed_password, password) = (text(password), String::new());
             let options = Some(authpb::UserAddOptions { no_password });

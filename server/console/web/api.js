@@ -11,7 +11,17 @@ export const login = new EventTarget();
 export const isRelayed = !/\/ui\/[^/]*$/.test(location.pathname);
 
 export const hasToken = () => sessionStorage.getItem(TOKEN) !== null;
-export const logOut = () => sessionStorage.removeItem(TOKEN);
+export const forgetToken = () => sessionStorage.removeItem(TOKEN);
+
+/** Resolves to whether the members have ended the token. This tab forgets it in any case. */
+export function logOut() {
+  const asked = ask("logout", {}, new AbortController().signal);
+  forgetToken();
+  return asked.then(
+    (answer) => answer.has_ended,
+    () => false,
+  );
+}
 
 /** @param {string} name @param {string} password @param {AbortSignal} signal */
 export async function logIn(name, password, signal) {

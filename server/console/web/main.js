@@ -1,6 +1,6 @@
 // The frame of the console: navigation, the colour scheme, and the login.
 
-import { ask, hasToken, logIn, login, logOut } from "./api.js";
+import { ask, forgetToken, hasToken, logIn, login, logOut } from "./api.js";
 import { button, element, update } from "./dom.js";
 import { freshness } from "./freshness.js";
 import { clusterPage } from "./pages/cluster.js";
@@ -26,11 +26,14 @@ const tabs = ["Cluster", "Keys", "Load", "Users"].map((tab) => element("a", { hr
 const viewer = element("span", "detail");
 const main = element("main", { class: "stack", tabindex: "-1" }, loading());
 const scheme = button("", () => setScheme(SCHEMES[SCHEMES.indexOf(document.documentElement.className) + 1]));
-const account = button("", () => {
-  const wasLoggedIn = hasToken();
-  logOut();
-  if (wasLoggedIn) navigate();
-  else showLogin();
+const account = button("", async () => {
+  if (!hasToken()) return showLogin();
+  const signal = leave();
+  main.replaceChildren(loading());
+  const hasEnded = await logOut();
+  if (signal.aborted) return;
+  if (hasEnded) navigate();
+  else showLogin("This tab has forgotten your token. A copy of it stays valid until it expires.");
 });
 let visit = new AbortController();
 
@@ -63,9 +66,9 @@ async function navigate() {
   }
 }
 
-function showLogin() {
+function showLogin(note = hasToken() ? "Your login has ended." : "Use a user of this cluster.") {
   const signal = leave();
-  const state = element("div", "", detail(hasToken() ? "Your login has ended." : "Use a user of this cluster."));
+  const state = element("div", "", detail(note));
   const name = element("input", { autocomplete: "username", autocapitalize: "none", required: "required" });
   const password = element("input", { type: "password", autocomplete: "current-password" });
   const fields = [element("label", "", "User", name), element("label", "", "Password", password)];
@@ -84,7 +87,7 @@ function showLogin() {
       /not enabled/.test(error.message) ? navigate() : update(state, failure(error)),
     );
   });
-  logOut();
+  forgetToken();
   update(viewer);
   account.hidden = true;
   main.replaceChildren(form);
@@ -104,6 +107,6 @@ document.body.append(
   main,
 );
 setScheme(localStorage.getItem("holdfast-scheme") ?? undefined);
-login.addEventListener("required", showLogin);
+login.addEventListener("required", () => showLogin());
 addEventListener("hashchange", navigate);
 navigate();

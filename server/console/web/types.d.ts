@@ -6,6 +6,7 @@ declare const Diff: typeof import("diff");
 
 interface Answers {
   login: { token: string };
+  logout: { has_ended: boolean };
   session: Session;
   freshness: Doubt | null;
   cluster: Cluster;

@@ -219,7 +219,7 @@ impl Users {
     fn may_call(&self, who: &Identity, op: &AuthOp) -> Decision {
         let name = String::from_utf8_lossy(&who.user);
         let own = match op {
-            AuthOp::Status | AuthOp::Authenticate { .. } => true,
+            AuthOp::Status | AuthOp::Authenticate { .. } | AuthOp::LogOut { .. } => true,
             AuthOp::UserGet { name: asked } => *asked == name,
             AuthOp::RoleGet { name: role } => {
                 self.users.get(&*name).is_some_and(|user| user.roles.contains(role))
@@ -293,7 +293,7 @@ impl Users {
                 self.enabled = false;
                 self.revision += 1;
             }
-            AuthOp::Enable | AuthOp::Disable => {}
+            AuthOp::Enable | AuthOp::Disable | AuthOp::LogOut { .. } => {}
             AuthOp::Status => {
                 let (enabled, revision) = (self.enabled, self.revision);
                 return Ok(AuthReply::Status(AuthState { enabled, revision }));

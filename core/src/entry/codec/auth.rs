@@ -19,6 +19,11 @@ impl Writer {
                 w.bytes(&token.0);
                 w.varint(*checked);
             }),
+            AuthOp::LogOut { token } => self.auth(&AuthOp::Authenticate {
+                user: String::new(),
+                token: token.clone(),
+                checked: 0,
+            }),
             AuthOp::UserAdd { name, password, no_password } => self.tagged(0x05, |w| {
                 w.flags([*no_password, false, false, false]);
                 w.bytes(name.as_bytes());
@@ -69,11 +74,7 @@ impl Reader<'_> {
             0x01 => AuthOp::Enable,
             0x02 => AuthOp::Disable,
             0x03 => AuthOp::Status,
-            0x04 => AuthOp::Authenticate {
-                user: self.text()?,
-                token: Secret(self.bytes()?),
-                checked: self.varint()?,
-            },
+            0x04 => AuthOp::of_login(self.text()?, Secret(self.bytes()?), self.varint()?),
             0x05 => {
                 let [no_password, ..] = self.flags()?;
                 let (name, password) = (self.text()?, Secret(self.bytes()?));

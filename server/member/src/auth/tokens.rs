@@ -108,6 +108,7 @@ impl SimpleTokens {
                         self.queue.remove(&(holder.queued, token));
                     }
                 }
+                TokenChange::Ended { token } => self.remove(&String::from_utf8_lossy(&token.0)),
                 TokenChange::Cleared => self.clear(),
             }
         }

@@ -5,7 +5,7 @@
 //! console` serves the same files on another machine, and sends the questions to [`RELAYED`].
 //!
 //! Laws:
-//!  1. No question changes data. A login is the usual call Authenticate.
+//!  1. No question changes data. A login is the usual call Authenticate, and a logout ends its token.
 //!  2. The edge decides what the [`Viewer`] may see. Details of the cluster need the role root.
 //!  3. Web pages of other origins can neither send API requests, nor read or frame answers ([`policy`]).
 //!  4. Each answer is bounded. Scans and conversions run on another thread, one at a time.
@@ -209,6 +209,9 @@ impl Console {
             return Ok(reply(
                 viewer.log_in(question.text("name"), question.text("password")).await?.to_string(),
             ));
+        }
+        if name == "logout" {
+            return Ok(reply(viewer.log_out().await?.to_string()));
         }
         // The Status query waits until the member knows the token, and refuses an anonymous viewer.
         viewer.query(Query::Status).await?;

@@ -33,6 +33,7 @@ pub(super) fn path(query: &AuthQuery) -> &'static str {
             AuthOp::RoleDelete { .. } => "/etcdserverpb.Auth/RoleDelete",
             AuthOp::RoleGrantPermission { .. } => "/etcdserverpb.Auth/RoleGrantPermission",
             AuthOp::RoleRevokePermission { .. } => "/etcdserverpb.Auth/RoleRevokePermission",
+            AuthOp::LogOut { .. } => unreachable!("only the console logs out"),
             AuthOp::Authenticate { .. }
             | AuthOp::UserAdd { .. }
             | AuthOp::UserChangePassword { .. } => {

@@ -57,6 +57,7 @@ fn auth(op: &AuthOp) -> Call {
         AuthOp::Disable => ("auth/disable", json!({})),
         AuthOp::Status => ("auth/status", json!({})),
         AuthOp::Authenticate { user, .. } => login(user),
+        AuthOp::LogOut { .. } => unreachable!("etcd has no such call"),
         AuthOp::UserAdd { name, no_password, .. } => {
             let options = no_password.then(|| json!({ "no_password": true }));
             ("auth/user/add", json!({ "name": name, "password": PASSWORD, "options": options }))

@@ -10,12 +10,12 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use holdfast_core::api::auth::{AuthQuery, AuthReply, Permission};
+use holdfast_core::api::auth::{AuthOp, AuthQuery, AuthReply, Permission};
 use holdfast_core::api::query::{AnswerBody, Query};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::machine;
 use holdfast_core::machine::guard::Act;
-use holdfast_member::auth::Credential;
+use holdfast_member::auth::{Credential, tokens};
 use holdfast_member::services::EdgeServices;
 use holdfast_net::call::Metadata;
 use holdfast_net::wire::status_of;
@@ -47,7 +47,11 @@ impl Viewer {
     }
 
     pub async fn query(&self, query: Query) -> Result<AnswerBody, Status> {
-        let answer = self.services.borrow_mut().query_as(self.by.clone(), query);
+        self.query_as(self.by.clone(), query).await
+    }
+
+    async fn query_as(&self, by: Credential, query: Query) -> Result<AnswerBody, Status> {
+        let answer = self.services.borrow_mut().query_as(by, query);
         answer.await.unwrap_or(Err(Rejection::Stopped)).map(|answer| answer.body).map_err(refusal)
     }
 
@@ -64,6 +68,18 @@ impl Viewer {
             }
             _ => Err(refusal(Rejection::AuthFailed)),
         }
+    }
+
+    /// Ends a simple token on all members. No member can end a signed token.
+    pub async fn log_out(&self) -> Result<Value, Status> {
+        let token = match &self.by {
+            Credential::Token(token) if tokens::assigned_at(&token.0).is_some() => &*token.0,
+            _ => return Ok(json!({ "has_ended": false })),
+        };
+        // The log ends the token, whoever asks: this member may have forgotten a token that others know.
+        let logout = Query::Auth(AuthQuery::Op(AuthOp::LogOut { token: token.into() }));
+        self.query_as(Credential::None, logout).await?;
+        Ok(json!({ "has_ended": true }))
     }
 
     /// Empty while authentication is off.
