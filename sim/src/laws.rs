@@ -65,7 +65,7 @@
 //! | A1 | write permissions | A command takes effect only if its user has the permission at that point of the log. | `laws/auth/a1_rights.rs` |
 //! | A2 | divergence | A member reports that the data of the members differ exactly if they do. | `laws/storage/a2_divergence.rs` |
 //! | A3 | quota | A member answers NOSPACE exactly if a write needs space that the member does not have. | `laws/storage/a3_space.rs` |
-//! | A4 | watch permissions | A watch is refused exactly if its user may not read the keys when the watch is created. | `laws/auth/a4_watch_rights.rs` |
+//! | A4 | watch permissions | A watcher is created, and gets events, exactly while its user may read the keys. | `laws/auth/a4_watch_rights.rs` |
 //! | A5 | read permissions | Reads, lease renewals and maintenance calls need the permission in the member's state. | `laws/auth/a5_local_rights.rs` |
 //! | A6 | logins | A login succeeds exactly if the password is right. | `laws/auth/a6_logins.rs` |
 //! | A7 | tokens | Every edge accepts a token exactly as long as the token is valid. | `laws/auth/a7_tokens_end.rs` |

@@ -96,6 +96,10 @@ impl Users {
         }
     }
 
+    pub fn has_user(&self, name: &str) -> bool {
+        self.users.contains_key(name)
+    }
+
     /// Whether a user may read a range. A client without a user may not.
     pub fn may_read(&self, user: &str, keys: &KeyRange) -> bool {
         self.allows(user, Access::Range(keys))

@@ -78,6 +78,8 @@ pub enum Notice {
     },
     /// The member refuses to create the watcher, for this reason.
     Refused(String),
+    /// The member ends the watcher, because its user may not read the keys any more.
+    Denied,
     Events(Vec<ReceivedEvent>),
     /// The watcher has received all events up to this revision.
     Progress(Revision),
@@ -105,7 +107,7 @@ struct Watcher {
     lived: bool,
     /// Whether the member has ended the watcher on the present stream.
     ended: bool,
-    /// Whether the member has refused the last request to create the watcher.
+    /// Whether the member has refused the last request to create the watcher, or denied it since.
     refused: bool,
     /// Whether the client has cancelled the watcher.
     unwanted: bool,
@@ -378,6 +380,9 @@ impl Watcher {
                 self.ended = true;
             } else if is_for_damage(response) {
                 self.ended = true;
+            } else if response.cancel_reason.ends_with(Rejection::PermissionDenied.text()) {
+                notices.push((self.spec.clone(), Notice::Denied));
+                (self.ended, self.refused) = (true, true);
             } else if !self.unwanted {
                 let (id, reason) = (self.spec.id, &response.cancel_reason);
                 return Err(format!("watcher {id:?} is ended for no good reason: {reason:?}"));

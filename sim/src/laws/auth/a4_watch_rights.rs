@@ -1,12 +1,13 @@
-//! A4: a watch is refused exactly if its user may not read the keys when the watch is created.
+//! A4: a watcher is created, and gets events, exactly while its user may read the keys.
 //!
 //! The permissions in the member's state decide, and the refusal names the right reason.
 //!
 //! A member may lag. So its state may be any that it had between the request and the answer
 //! (`laws/possible_states.rs`).
 //!
-//! A watch continues when its user loses the permission later. W3 and V5 check that, because they
-//! ignore permissions.
+//! An event needs a state that has the event and permits it, and that the member had after the
+//! watcher's request. A watcher is ended only after a state that denies its keys or lacks its user.
+//! W3 and V5 check that all other watchers go on.
 //!
 //! Worked example: `u1` asks m2 to watch `k/`. m2 has applied entry 40 then, and entry 44 when it
 //! answers. If entry 42 revokes the permission of `u1`, both answers are right. If m2 had already
@@ -16,12 +17,12 @@ use std::collections::{BTreeMap, VecDeque};
 
 use holdfast_core::api::rejection::Rejection;
 
-use crate::clients::workload::watch::{Notice, WatchSpec};
+use crate::clients::workload::watch::{Notice, ReceivedEvent, WatchSpec, WatcherId};
 use crate::laws::possible_states::{Newest, PossibleStates};
 use crate::laws::{Checker, Scene, Seen};
 use crate::model::auth::Users;
 
-/// A request to create a watch that has no answer yet.
+/// A request to create a watcher.
 struct Asked {
     spec: WatchSpec,
     user: Option<String>,
@@ -33,6 +34,8 @@ pub(in crate::laws) struct WatchRights {
     newest: Newest,
     /// The present stream of each client, with its open requests in order.
     asked: BTreeMap<usize, (u64, VecDeque<Asked>)>,
+    /// The last granted request of each watcher.
+    created: BTreeMap<WatcherId, Asked>,
 }
 
 impl Checker for WatchRights {
@@ -42,7 +45,8 @@ impl Checker for WatchRights {
 
     fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
         let waiting = self.asked.values_mut().flat_map(|(_, asked)| asked);
-        self.newest.see(seen, waiting.map(|asked| &mut asked.span));
+        let all = waiting.chain(self.created.values_mut());
+        self.newest.see(seen, all.map(|asked| &mut asked.span));
         match seen {
             Seen::WatchAsked { spec, stream, member, user, .. } => {
                 let asked = self.asked.entry(spec.id.0).or_default();
@@ -58,6 +62,10 @@ impl Checker for WatchRights {
             Seen::Noticed { spec, notice: Notice::Refused(reason) } => {
                 return self.judged(scene, spec, Some(reason));
             }
+            Seen::Noticed { spec, notice: Notice::Events(events) } => {
+                return self.check_events(scene, spec, events);
+            }
+            Seen::Noticed { spec, notice: Notice::Denied } => return self.check_end(scene, spec),
             _ => {}
         }
         Ok(())
@@ -83,6 +91,7 @@ impl WatchRights {
             scene.compared();
         }
         if states.any(|users| is_right(users, user, spec, refusal)) {
+            self.created.extend(refusal.is_none().then_some((spec.id, asked)));
             return Ok(());
         }
         let who = user.unwrap_or("nobody");
@@ -92,6 +101,43 @@ impl WatchRights {
              commands never say",
             spec.id, spec.keys
         ))
+    }
+
+    fn check_events(
+        &self,
+        scene: &Scene<'_>,
+        spec: &WatchSpec,
+        events: &[ReceivedEvent],
+    ) -> Result<(), String> {
+        let (user, first, last) = self.life_of(scene, spec)?;
+        let newest = events.iter().map(|event| event.revision).max().unwrap_or_default();
+        let written = scene.model.steps().partition_point(|step| step.revision < newest) + 1;
+        let first = first.max(written).min(last);
+        if scene.model.users_between(first, last).any(|users| users.may_read(user, &spec.keys)) {
+            return Ok(());
+        }
+        Err(format!(
+            "{:?} of {user:?} hears {newest} on {:?}, which no state after {first}..={last} commands permits",
+            spec.id, spec.keys
+        ))
+    }
+
+    fn check_end(&self, scene: &Scene<'_>, spec: &WatchSpec) -> Result<(), String> {
+        let (user, first, last) = self.life_of(scene, spec)?;
+        scene.compared();
+        let denies = |users: &Users| !users.has_user(user) || !users.may_read(user, &spec.keys);
+        // An anonymous stream must end as a whole, so that its client logs in.
+        if !user.is_empty() && scene.model.users_between(first, last).any(denies) {
+            return Ok(());
+        }
+        Err(format!("{:?} of {user:?} on {:?} is denied without a reason", spec.id, spec.keys))
+    }
+
+    /// A watcher's user, and the numbers of commands in its member's oldest and newest state.
+    fn life_of(&self, scene: &Scene<'_>, spec: &WatchSpec) -> Result<(&str, usize, usize), String> {
+        let asked = self.created.get(&spec.id).ok_or("a watcher lives and was not created")?;
+        let (first, last) = self.newest.close(scene, asked.span).into_inner();
+        Ok((asked.user.as_deref().unwrap_or_default(), first, last))
     }
 }
 

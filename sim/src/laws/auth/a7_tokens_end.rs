@@ -11,7 +11,8 @@
 //!
 //! A member keeps a limited number of tokens, and an edge on its own thread forgets all tokens if
 //! it misses too many changes. So the checker requires acceptance only if no other token has
-//! changed since the member issued this token, or since the same edge last accepted it.
+//! changed since the member issued this token, or since the same edge last accepted it. A use
+//! at one edge prolongs the token at all edges of the member.
 //!
 //! Worked example: command 40 issues a token for `u1`, and command 44 changes the password of `u1`.
 //! A call with the token reaches m2, which has applied 45 commands, so m2 must refuse it. Another
@@ -324,11 +325,24 @@ impl TokensEnd {
                 ));
             }
         }
+        if taken {
+            self.prolong(scene, of);
+        }
         if let Some(place) = place.filter(|_| taken) {
             let (life, asked, steps) = (of.memory.life, of.asked, of.steps);
             self.taken.insert(place, Known { member, life, asked, steps });
         }
         Ok(())
+    }
+
+    /// Counts an accepted use for each edge of the member at which the token cannot have expired.
+    fn prolong(&mut self, scene: &Scene<'_>, of: &Use) {
+        let edges = self.taken.iter_mut().filter(|((.., token), _)| *token == of.token);
+        for known in edges.map(|(_, known)| known).chain(self.given.get_mut(&of.token)) {
+            if known.member == of.member && scene.now < known.asked.after(shortest(scene)) {
+                known.asked = known.asked.max(of.asked);
+            }
+        }
     }
 
     /// Whether a member that knew a token at `known` must still accept it for the use `of`.

@@ -30,7 +30,7 @@ impl Checker for NoneMissing {
                 let next = self.0.entry(spec.id).or_default();
                 *next = (*next).max(*begins);
             }
-            Notice::Refused(_) => {}
+            Notice::Refused(_) | Notice::Denied => {}
             // W6 checks the progress notification itself.
             Notice::Progress(revision) => {
                 let next = self.0.entry(spec.id).or_default();

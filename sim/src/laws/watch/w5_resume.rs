@@ -45,7 +45,7 @@ impl Checker for Resume {
                     ));
                 }
             }
-            Notice::Progress(_) | Notice::Refused(_) => {}
+            Notice::Progress(_) | Notice::Refused(_) | Notice::Denied => {}
         }
         Ok(())
     }

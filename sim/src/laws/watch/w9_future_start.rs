@@ -45,7 +45,8 @@ impl Checker for FutureStart {
             Notice::Progress(_)
             | Notice::Events(_)
             | Notice::Compacted { .. }
-            | Notice::Refused(_) => {}
+            | Notice::Refused(_)
+            | Notice::Denied => {}
         }
         Ok(())
     }
