@@ -25,6 +25,10 @@ use crate::context::event::{Event, Phase};
 use crate::hardware::clock::Moment;
 use crate::laws::Seen;
 
+/// The status that ends a stream without a user when authentication is enabled.
+const LOGIN_NEEDED: (u32, &str) =
+    (14, "etcdserver: authentication was enabled: log in, and call again");
+
 /// The call of a watch stream.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Watching {
@@ -239,7 +243,9 @@ impl TrafficHandler<'_> {
                             true => multi_step::rejection(&record.query, text),
                             false => answer::rejection(text),
                         };
-                        if rejection.is_none() && ![0, 4, 8].contains(code) {
+                        let wants_login =
+                            self.cx.config.work.users && (*code, &text[..]) == LOGIN_NEEDED;
+                        if rejection.is_none() && ![0, 4, 8].contains(code) && !wants_login {
                             let what = format!("request {} ends with {code}: {text}", op.0);
                             self.cx.broke("H1", what);
                         }
