@@ -149,6 +149,12 @@ async fn a_user_sees_only_what_the_user_may_read() {
         "your permissions have changed"
     );
     assert_eq!(watch.line(), None);
+
+    let other = ask(&server, "", "login", "name=bob\npassword=b").json();
+    assert_eq!(ask(&server, bob, "logout", "").json()["has_ended"], true);
+    assert_eq!(ask(&server, bob, "session", "").status, 401);
+    assert_eq!(ask(&server, other["token"].as_str().expect("right"), "session", "").status, 200);
+    assert_eq!(ask(&server, "a.signed.token", "logout", "").json()["has_ended"], false);
 }
 
 #[tokio::test]
@@ -209,8 +215,7 @@ async fn the_treemap_explains_each_stored_byte_and_samples_many_old_revisions() 
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn searches_old_versions_and_downloads_keep_permissions_and_secrets() {
-    let flags = ["--bcrypt-cost=4", "--metrics-key-names=false"];
-    let server = Server::start("console-search", &flags).await;
+    let server = Server::start("console-search", &["--bcrypt-cost=4"]).await;
     let secret = "key=/registry/secrets/a";
     run_all(&server, &["put /app/a 1", "put /registry/secrets/a 1", "put /registry/secrets/a 2"]);
     assert_eq!(ask(&server, "", "bytes", secret).json(), Value::Null);

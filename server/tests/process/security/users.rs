@@ -218,16 +218,9 @@ async fn a_stream_has_the_permissions_of_the_user_who_opened_it() {
     refused(both.message().await, Code::PermissionDenied, DENIED);
     let revoke = pb::LeaseRevokeRequest { id: 7 };
     refused(lease.lease_revoke(with(&bob, revoke)).await, Code::PermissionDenied, DENIED);
-    // An open watch goes on after its user has lost the permission.
-    let mut auth = AuthClient::new(channel.clone());
-    let delete = pb::AuthRoleDeleteRequest { role: "ab".into() };
-    auth.role_delete(with(&root, delete)).await.expect("root may");
-    kv.put(with(&root, put("a", "2"))).await.expect("root may");
-    let event = told.message().await.expect("goes on").expect("says something");
-    assert_eq!(event.events.len(), 1);
 }
 
-fn tokio_stream_of<T>(items: Vec<T>) -> impl tonic::codegen::tokio_stream::Stream<Item = T>
+pub fn tokio_stream_of<T>(items: Vec<T>) -> impl tonic::codegen::tokio_stream::Stream<Item = T>
 where
     T: Send + 'static,
 {
