@@ -5,12 +5,14 @@
 //!
 //! Laws: (1) a line is never divided between two files; (2) if a file cannot be renamed, it grows;
 //! (3) only files whose names have this form are ever removed; (4) they are removed even if the
-//! disk has no room to compress the others.
+//! disk has no room to compress the others; (5) only the owner may read a new log, because lines name
+//! keys and users. A file that exists keeps its mode, and passes it on to the files that follow.
 //!
 //! Worked example: with `{"maxsize": 100, "maxbackups": 3}` there are at most four files of 100 MB.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime};
@@ -54,8 +56,7 @@ impl RotatedFile {
             return Err(error);
         }
         let old = std::mem::replace(&mut self.file, append(&self.path)?);
-        // The new file gets the permissions of the old one. Not every file system has permissions.
-        let _ = old.metadata().and_then(|old| self.file.set_permissions(old.permissions()));
+        copy_mode(&old, &self.file);
         self.bytes = 0;
         self.tidy(now);
         Ok(())
@@ -88,7 +89,14 @@ impl Write for RotatedFile {
 }
 
 pub(super) fn append(path: &Path) -> io::Result<File> {
-    OpenOptions::new().append(true).create(true).open(path)
+    OpenOptions::new().append(true).create(true).mode(PRIVATE).open(path)
+}
+
+const PRIVATE: u32 = 0o600;
+
+fn copy_mode(from: &File, to: &File) {
+    // Not every file system has permissions.
+    let _ = from.metadata().and_then(|from| to.set_permissions(from.permissions()));
 }
 
 /// The names of old files: the parts before and after the time.
@@ -184,8 +192,11 @@ fn compress(file: &Path) -> io::Result<()> {
 }
 
 fn write_compressed(from: &Path, to: &Path) -> io::Result<()> {
-    let mut encoder = GzEncoder::new(File::create(to)?, Compression::default());
-    io::copy(&mut File::open(from)?, &mut encoder)?;
+    let mut from = File::open(from)?;
+    let to = OpenOptions::new().write(true).create(true).truncate(true).mode(PRIVATE).open(to)?;
+    copy_mode(&from, &to);
+    let mut encoder = GzEncoder::new(to, Compression::default());
+    io::copy(&mut from, &mut encoder)?;
     encoder.finish()?.sync_all()
 }
 
@@ -269,6 +280,10 @@ mod tests {
             names[..2].iter().all(|name| name.starts_with("etcd-20") && name.ends_with(".log.gz")),
             "{names:?}"
         );
+        for name in &names {
+            let mode = fs::metadata(scratch.path().join(name)).expect("is there").permissions();
+            assert_eq!(mode.mode() & 0o777, 0o600, "{name}");
+        }
         let newest = File::open(scratch.path().join(&names[1])).expect("opens");
         let mut text = String::new();
         flate2::read::GzDecoder::new(newest).read_to_string(&mut text).expect("is gzip");
