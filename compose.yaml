@@ -12,9 +12,6 @@ x-member: &member
     ETCD_LISTEN_CLIENT_URLS: http://0.0.0.0:2379
     ETCD_LISTEN_PEER_URLS: http://0.0.0.0:2380
     ETCD_ENABLE_CONSOLE: "true"
-    # By default, every web page in this machine's browser could read and write the keys.
-    ETCD_CORS: http://127.0.0.1:2379
-    ETCD_HOST_WHITELIST: 127.0.0.1,localhost,m1,m2,m3
   healthcheck:
     test: [CMD, etcdctl, endpoint, health]
     interval: 5s

@@ -70,6 +70,7 @@ groups:
           description: >-
             {{ $labels.instance }} neither votes nor serves. Its log says what it has seen, and what to do.
 
+      # This rule needs members with --metrics-key-names.
       - alert: HoldfastPrefixFillsQuota
         expr: >-
           holdfast_prefix_bytes

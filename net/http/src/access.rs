@@ -1,45 +1,58 @@
 //! Checks the host and the origin of HTTP requests.
 //!
-//! `--host-whitelist` keeps web pages from reaching a member under their own host name (DNS
-//! rebinding). `--cors` says which other origins' web pages may use the member.
+//! A browser lets every web page send requests to a member, even to one on loopback. A page can also
+//! point its own host name at the member (DNS rebinding), and then counts as the member's origin.
 //!
 //! Laws:
-//!  1. The list of hosts applies only to connections without TLS. With TLS, the browser itself
-//!     refuses the certificate of another name.
-//!  2. A browser sends its client certificate for any web page. So a cross-origin request with a
-//!     certificate is refused, unless `--cors` lists its origin. `*` is not enough.
-//!  3. If `--cors` has a list, the member refuses calls of the JSON gateway from other origins. A browser
-//!     would only hide the answer of a POST, and would not even hide the messages of a WebSocket.
-//!  4. A request without `Origin` and `Sec-Fetch-Site` is not from a browser, and is allowed.
+//!  1. A page of another origin is refused unless `--cors` allows it. A browser would only hide the
+//!     answer of a POST, and would not even hide the messages of a WebSocket. A link may lead to any
+//!     path outside the JSON gateway, because the linking page cannot read the answer.
+//!  2. A browser sends its client certificate for any web page. With a certificate, links are
+//!     refused, too, and `--cors` must list the origin. `*` is not enough.
+//!  3. A browser must address the member by an IP address, `localhost`, an advertised name, or a
+//!     name on `--host-whitelist`. `*` in either flag ends this rule.
+//!  4. Other programs may use any host, unless `--host-whitelist` has a list.
+//!  5. Hosts are checked only on connections without TLS. With TLS, the browser itself refuses the
+//!     certificate of another name.
 //!
-//! Worked example: with `--host-whitelist db.local`, a request with `Host: evil.example` is
-//! answered with the status 421.
+//! Worked example: `evil.example` resolves to 127.0.0.1. A POST with `Host: evil.example` gets the
+//! status 421 if it has an `Origin`, and is served if it comes from curl.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
-use http::{HeaderMap, HeaderValue, Request, StatusCode, header};
+use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
 
 use crate::reply::{Reply, error};
 
-/// A set of allowed names, or all names.
+/// The value of a flag that allows names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Allowed(Option<BTreeSet<String>>);
+pub enum Allowed {
+    #[default]
+    Unset,
+    /// The list has `*`.
+    All,
+    Listed(BTreeSet<String>),
+}
 
 impl Allowed {
-    /// As in etcd, an empty list or a list with `*` allows everything. A list of only "" does not.
     pub fn of<T: Into<String>>(names: impl IntoIterator<Item = T>) -> Allowed {
-        let names: BTreeSet<String> = names.into_iter().map(Into::into).collect();
-        let is_open = names.is_empty() || names.contains("*");
-        Allowed((!is_open).then_some(names))
+        match names.into_iter().map(Into::into).collect::<BTreeSet<String>>() {
+            names if names.is_empty() => Allowed::Unset,
+            names if names.contains("*") => Allowed::All,
+            names => Allowed::Listed(names),
+        }
     }
 
-    /// The listed names. There are none if everything is allowed.
+    /// The listed names.
     pub fn names(&self) -> impl Iterator<Item = &str> {
-        self.0.iter().flatten().map(String::as_str)
+        let names = if let Allowed::Listed(names) = self { Some(names) } else { None };
+        names.into_iter().flatten().map(String::as_str)
     }
 
+    /// False only if there is a list, and the list lacks the name.
     pub fn has(&self, name: &str) -> bool {
-        self.0.as_ref().is_none_or(|names| names.contains(name))
+        !matches!(self, Allowed::Listed(names) if !names.contains(name))
     }
 }
 
@@ -49,6 +62,8 @@ pub struct Access {
     pub origins: Allowed,
     /// `--host-whitelist`
     pub hosts: Allowed,
+    /// The hosts of `--advertise-client-urls`.
+    pub advertised: Vec<String>,
 }
 
 /// What protects a connection.
@@ -74,13 +89,9 @@ impl Transport {
 }
 
 impl Access {
-    /// Refuses a request whose host is not allowed.
+    /// Refuses a request whose host is not on the list of `--host-whitelist` (law 4).
     pub fn refusal<B>(&self, request: &Request<B>) -> Option<Reply> {
-        let field = request.headers().get(header::HOST);
-        let field = field.map(|host| String::from_utf8_lossy(host.as_bytes()).into_owned());
-        let authority = request.uri().authority().map(|authority| authority.as_str().to_owned());
-        let place = authority.or(field).unwrap_or_default();
-        let host = name_of(&place);
+        let host = host_of(request);
         if self.hosts.has(host) {
             return None;
         }
@@ -92,17 +103,39 @@ impl Access {
         Some(error(StatusCode::MISDIRECTED_REQUEST, &text))
     }
 
-    /// Refuses a cross-origin request that `--cors` does not allow, if it comes with a client
-    /// certificate or calls the JSON gateway (laws 2 and 3).
+    /// Refuses a request that a browser sends for a foreign web page (laws 1 to 3).
     pub fn foreign_request<B>(&self, request: &Request<B>, over: Transport) -> Option<Reply> {
-        let fields = request.headers();
+        let is_open = self.origins == Allowed::All || self.hosts == Allowed::All;
+        let needs_host = over == Transport::Plain && !is_open && is_from_browser(request);
+        let unknown = needs_host.then(|| self.unknown_host(request)).flatten();
+        unknown.or_else(|| self.foreign_origin(request, over))
+    }
+
+    /// Refuses a request whose host may belong to a foreign web page (law 3).
+    pub fn unknown_host<B>(&self, request: &Request<B>) -> Option<Reply> {
+        let host = host_of(request).trim_matches(['[', ']']);
+        let advertised = self.advertised.iter().map(String::as_str);
+        let mut own = advertised.chain(self.hosts.names()).chain(["localhost"]);
+        if host.parse::<IpAddr>().is_ok() || own.any(|name| name.eq_ignore_ascii_case(host)) {
+            return None;
+        }
+        let text = format!(
+            "A browser may not use the host {host:?}, because that name may belong to a foreign page.\n\
+             Use an IP address. On a member, you can also use a name of --advertise-client-urls, or \
+             list all its names and addresses in --host-whitelist."
+        );
+        Some(error(StatusCode::MISDIRECTED_REQUEST, &text))
+    }
+
+    fn foreign_origin<B>(&self, request: &Request<B>, over: Transport) -> Option<Reply> {
+        let origin = request.headers().get(header::ORIGIN);
+        let is_link = origin.is_none() && !is_call(request.uri().path());
         let rule = match over {
             Transport::MutualTls => "use a client certificate",
-            _ if self.origins.0.is_some() && is_call(request.uri().path()) => "call this member",
-            _ => return None,
+            _ if self.origins == Allowed::All || is_link => return None,
+            _ => "call this member",
         };
-        let origin = fields.get(header::ORIGIN);
-        if !is_foreign(fields, over) || origin.is_some_and(|origin| self.names(origin)) {
+        if !is_foreign(request.headers(), over) || origin.is_some_and(|origin| self.names(origin)) {
             return None;
         }
         let shown = origin.map(|origin| format!(" {origin:?}")).unwrap_or_default();
@@ -119,16 +152,16 @@ impl Access {
     fn names(&self, origin: &HeaderValue) -> bool {
         let Ok(origin) = origin.to_str() else { return false };
         let port = if origin.starts_with("https://") { ":443" } else { ":80" };
-        let spellings = self.origins.0.iter().flatten();
-        let mut spellings = spellings.flat_map(|name| [Some(&**name), name.strip_suffix(port)]);
+        let listed = self.origins.names();
+        let mut spellings = listed.flat_map(|name| [Some(name), name.strip_suffix(port)]);
         spellings.any(|name| name.is_some_and(|name| name.eq_ignore_ascii_case(origin)))
     }
 
     /// Adds the CORS headers that let a web page of the request's origin read the response.
     pub fn allow(&self, request: &HeaderMap, response: &mut HeaderMap) {
-        let origin = match (&self.origins.0, request.get(header::ORIGIN)) {
-            (None, _) => HeaderValue::from_static("*"),
-            (Some(_), Some(origin)) if self.names(origin) => origin.clone(),
+        let origin = match (&self.origins, request.get(header::ORIGIN)) {
+            (Allowed::All, _) => HeaderValue::from_static("*"),
+            (_, Some(origin)) if self.names(origin) => origin.clone(),
             _ => return,
         };
         let methods = HeaderValue::from_static("POST, GET, OPTIONS, PUT, DELETE");
@@ -158,6 +191,25 @@ pub fn is_foreign(fields: &HeaderMap, over: Transport) -> bool {
             place.is_none() || place != field("host")
         }
     }
+}
+
+/// Whether a browser has sent the request.
+///
+/// Without TLS, a GET for the page's own origin has neither `Origin` nor any `Sec-Fetch-` header. It
+/// has `Accept-Language`, which a script cannot remove. Node.js sends that, too, but always together
+/// with `Sec-Fetch-Mode`.
+fn is_from_browser<B>(request: &Request<B>) -> bool {
+    let has = |name: &str| request.headers().contains_key(name);
+    has("origin")
+        || has("sec-fetch-site")
+        || request.method() == Method::GET && has("accept-language") && !has("sec-fetch-mode")
+}
+
+/// The host that a request is addressed to. Empty if it has none, or one that is not ASCII.
+fn host_of<B>(request: &Request<B>) -> &str {
+    let field = || request.headers().get(header::HOST)?.to_str().ok();
+    let authority = request.uri().authority().map(|authority| authority.as_str());
+    name_of(authority.or_else(field).unwrap_or_default())
 }
 
 /// Whether a path belongs to the JSON gateway.
@@ -195,34 +247,48 @@ mod tests {
     }
 
     #[test]
-    fn web_pages_may_connect_from_listed_origins_and_from_this_host() {
-        let refuses = |origins: Allowed, origin: &str| {
-            let request = Request::get("/v3/watch").header("host", "db:2379");
-            let request = match origin {
-                "" => request,
-                origin => request.header("origin", origin),
-            };
-            let access = Access { origins, ..Access::default() };
-            access.foreign_request(&request.body(()).expect("is valid"), Transport::Plain).is_some()
-        };
-        let listed = || Allowed::of(["http://page:80"]);
-        for (origin, is_refused) in [
-            ("", false),
-            ("http://page:80", false),
-            ("https://db:2379", false),
-            ("http://db:80", true),
-            ("null", true),
-            ("db:2379", true),
+    fn only_own_and_allowed_web_pages_are_served() {
+        let own = Access { advertised: vec!["db".into()], ..Access::default() };
+        let settings = [
+            own.clone(),
+            Access { origins: Allowed::of(["http://page:80"]), ..own.clone() },
+            Access { origins: Allowed::All, ..own.clone() },
+            Access { hosts: Allowed::All, ..own.clone() },
+            Access { hosts: Allowed::of(["other"]), ..own },
+        ];
+        let rebound = [421, 421, 200, 200, 200];
+        let foreign = [403, 403, 200, 403, 403];
+        for (line, fields, statuses) in [
+            ("POST /v3/watch", "host=other", [200; 5]),
+            ("POST /v3/watch", "host=DB:1 origin=https://DB:1", [200; 5]),
+            ("POST /v3/watch", "host=[::1]:1 origin=http://[::1]:1", [200; 5]),
+            ("POST /v3/watch", "host=db:1 origin=http://page", [403, 200, 200, 403, 403]),
+            ("POST /v3/watch", "host=db:1 origin=http://db:2", foreign),
+            ("POST /v3/watch", "host=db:1 origin=null", foreign),
+            ("POST /v3/watch", "host=db:1 origin=db:1", foreign),
+            ("POST /v3/watch", "host=other origin=http://other", rebound),
+            ("GET /metrics", "host=localhost origin=http://other", foreign),
+            ("GET /metrics", "host=localhost sec-fetch-site=cross-site", [200; 5]),
+            ("GET /metrics", "host=other accept-language=en", rebound),
+            ("GET /metrics", "host=other accept-language=* sec-fetch-mode=cors", [200; 5]),
         ] {
-            assert_eq!(refuses(listed(), origin), is_refused, "{origin}");
-            assert!(!refuses(Allowed::default(), origin), "{origin}");
+            let (method, path) = line.split_once(' ').expect("a method and a path");
+            let request = Request::builder().method(method).uri(path);
+            let pairs = fields.split(' ').filter_map(|field| field.split_once('='));
+            let request = pairs.fold(request, |all, (name, value)| all.header(name, value));
+            let request = request.body(()).expect("is valid");
+            let found = settings.each_ref().map(|access| {
+                let refusal = access.foreign_request(&request, Transport::Plain);
+                refusal.map_or(200, |reply| reply.status().as_u16())
+            });
+            assert_eq!(found, statuses, "{line} {fields}");
         }
     }
 
     #[test]
     fn a_client_certificate_is_refused_for_foreign_origins_unless_they_are_listed() {
         let listed = Allowed::of(["https://Page:443", "http://page:8080"]);
-        // `passes`: whether the request is allowed without `--cors`, and with the list above.
+        // `passes`: whether the request is allowed with `--cors=*`, and with the list above.
         for (origin, site, passes) in [
             ("", "", [true, true]),
             ("", "none", [true, true]),
@@ -245,9 +311,8 @@ mod tests {
             let fields = fields.into_iter().filter(|(_, value)| !value.is_empty());
             let request = fields.fold(Request::get("/metrics"), |all, (n, v)| all.header(n, v));
             let request = request.body(()).expect("is valid");
-            let found = [Allowed::default(), listed.clone()].map(|origins| {
+            let found = [Allowed::All, listed.clone()].map(|origins| {
                 let access = Access { origins, ..Access::default() };
-                assert!(access.foreign_request(&request, Transport::Tls).is_none());
                 access.foreign_request(&request, Transport::MutualTls).is_none()
             });
             assert_eq!(found, passes, "{origin} {site}");

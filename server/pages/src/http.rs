@@ -12,7 +12,7 @@
 //!     except for those of the console.
 //!  2. The head of a request has at most [`HEAD_BYTES_MAX`]. A connection without a whole request
 //!     is closed after the time in its [`HttpOptions`].
-//!  3. Metrics URLs serve only metrics and health. They check no host, as in etcd.
+//!  3. Metrics URLs serve only metrics and health. They check only the hosts of browsers.
 //!  4. Calls of the gateway wait until the member is ready. All other paths answer from the start.
 //!
 //! Worked example: on a learner, `GET /readyz?verbose` has the status 503, and one of its lines is
@@ -180,7 +180,7 @@ pub type Sleep = Pin<Box<dyn Future<Output = ()>>>;
 pub struct HttpOptions {
     /// The kind of listener, which determines the paths.
     pub surface: Surface,
-    /// The allowed hosts and origins of [`Surface::Client`].
+    /// The allowed hosts and origins.
     pub access: Access,
     /// Serves the paths below `/v3/` of [`Surface::Client`]. `None` if there are no such paths.
     pub gateway: Option<Rc<Gateway>>,

@@ -231,7 +231,7 @@ impl Metrics {
             member,
             sources: OnceCell::new(),
             extensive: false,
-            has_key_names: true,
+            has_key_names: false,
             heartbeat: Duration::MAX / 2,
             gates: None,
             work: Work::default(),

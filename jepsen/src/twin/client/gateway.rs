@@ -29,12 +29,9 @@ use crate::harness::MemberAccess;
 /// The key in a gRPC status's metadata that holds the HTTP status and headers of the response.
 pub const HEAD: &str = "http";
 
-/// Header fields of every response. They are reported only if they differ or are missing.
-const ALWAYS: [(&str, &str); 3] = [
-    ("access-control-allow-headers", "accept, content-type, authorization"),
-    ("access-control-allow-methods", "POST, GET, OPTIONS, PUT, DELETE"),
-    ("access-control-allow-origin", "*"),
-];
+/// The prefix of the headers for browsers, which are not reported. etcd sends them by default, and
+/// Holdfast only with `--cors`.
+const FOR_BROWSERS: &str = "access-control-";
 
 /// The prefix of the headers that the gateway copies from its internal gRPC call. TLS changes which
 /// of them appear, so only the one in [`USUAL`] is reported.
@@ -137,15 +134,14 @@ fn broken(cause: hyper::Error) -> Status {
 /// transfer.
 fn head(status: StatusCode, fields: &HeaderMap) -> String {
     let untold = [header::DATE, header::CONTENT_LENGTH, header::TRANSFER_ENCODING];
-    let missing = ALWAYS.iter().filter(|(name, _)| !fields.contains_key(*name));
     let told = fields.iter().filter_map(|(name, value)| {
         let value = String::from_utf8_lossy(value.as_bytes());
-        let is_usual = ALWAYS.contains(&(name.as_str(), &*value));
+        let is_cors = name.as_str().starts_with(FOR_BROWSERS);
         let is_wanted = status == StatusCode::OK && name == "grpc-metadata-content-type";
         let is_passed_on = name.as_str().starts_with(PASSED_ON) && !is_wanted;
-        (!is_usual && !is_passed_on && !untold.contains(name)).then(|| format!(" {name}={value}"))
+        (!is_cors && !is_passed_on && !untold.contains(name)).then(|| format!(" {name}={value}"))
     });
-    let mut parts: Vec<_> = told.chain(missing.map(|(name, _)| format!(" no {name}"))).collect();
+    let mut parts: Vec<_> = told.collect();
     parts.sort();
     format!("{}{}", status.as_u16(), parts.concat())
 }

@@ -286,7 +286,7 @@ impl RealMachine {
             disk_driver: config.disk_driver,
             reuse_port: config.reuse_port,
             listen_metrics: addresses(&config.listen_metrics),
-            http: HttpFlags { profiles, ..config.http.clone() },
+            http: HttpFlags { profiles, access: config.access(), ..config.http.clone() },
             metrics,
             archive: config.archive.clone(),
         };

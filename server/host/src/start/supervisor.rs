@@ -151,7 +151,8 @@ pub(super) async fn run_until_stopped(
     let pages = PeerPort { probe: probe.clone(), cluster, takeover, overview };
     member.peers.set_http(Box::new(pages));
     // Metrics are served from the start, so that a member without a quorum can be observed, too.
-    let scraped = Rc::new(MemberHttpHandler::for_metrics(probe.clone()).behind(tls.as_deref()));
+    let scraped = MemberHttpHandler::for_metrics(probe.clone(), &config.http);
+    let scraped = Rc::new(scraped.behind(tls.as_deref()));
     let scrapers = member.limit("metrics", Arc::new(Semaphore::new(shares.scrapers)));
     for place in &config.listen_metrics {
         let listener = bind(runtime, address_of(place), "--listen-metrics-urls").await?;

@@ -13,6 +13,7 @@ use holdfast_core::api::response::{AlarmKind, Member};
 use holdfast_core::api::status::Role;
 use holdfast_core::machine;
 use holdfast_core::store::{Fault, View};
+use holdfast_http::access::{Access, Allowed};
 use holdfast_member::auth::Credential;
 use holdfast_member::reception::{ConnectionLimit, HttpHandler, Readiness, serve_only_http};
 use holdfast_member::services::EdgeServices;
@@ -236,9 +237,10 @@ pub struct MemberHttpHandler {
 }
 
 impl MemberHttpHandler {
-    /// Serves connections to `--listen-metrics-urls`.
-    pub fn for_metrics(probe: Rc<MemberProbe>) -> MemberHttpHandler {
-        let options = HttpOptions::new(Surface::Metrics, sleep);
+    /// Serves connections to `--listen-metrics-urls`. `--cors` does not apply there.
+    pub fn for_metrics(probe: Rc<MemberProbe>, flags: &HttpFlags) -> MemberHttpHandler {
+        let access = Access { origins: Allowed::Unset, ..flags.access.clone() };
+        let options = HttpOptions { access, ..HttpOptions::new(Surface::Metrics, sleep) };
         MemberHttpHandler {
             probe,
             options: Rc::new(options),

@@ -42,7 +42,8 @@ const OF_ETCD: [&str; 5] =
 
 const NOT_ETCD: &str = "this port speaks Holdfast's peer protocol: members of etcd cannot join";
 
-const FOREIGN: &str = "the peer port serves no page of another origin";
+const FOREIGN: &str =
+    "the peer port serves a browser only at an IP address, and no page of another origin";
 
 /// The log has at most this many characters of a path.
 const SHOWN_CHARS_MAX: usize = 64;
@@ -66,11 +67,7 @@ impl PeerHttpHandler for PeerPort {
             let (warning, visit) = (&Cell::new(None), &self.takeover.clone().visit(identified));
             let service = service_fn(|mut request| async move {
                 let mut reply = match path::normalize(&mut request, false) {
-                    // Refuses foreign web pages: a browser may present its client certificate to
-                    // this port, too.
-                    _ if access::is_foreign(request.headers(), Transport::Plain) => {
-                        error(StatusCode::FORBIDDEN, FOREIGN)
-                    }
+                    _ if is_from_foreign_page(&request) => error(StatusCode::FORBIDDEN, FOREIGN),
                     None if visit.takes(&request) => {
                         visit.answer(request, &|| self.member_list()).await
                     }
@@ -140,6 +137,13 @@ impl PeerPort {
         reply.headers_mut().insert("x-etcd-cluster-id", cluster.expect("digits are a value"));
         reply
     }
+}
+
+/// Whether a foreign web page may have sent a request. Links count, because a browser may present
+/// its client certificate to this port, too.
+fn is_from_foreign_page<B>(request: &Request<B>) -> bool {
+    access::is_foreign(request.headers(), Transport::Plain)
+        || access::Access::default().foreign_request(request, Transport::Plain).is_some()
 }
 
 /// The fields have etcd's order, because scripts search the text.

@@ -362,7 +362,7 @@ fn metrics_urls_serve_only_metrics_and_health_and_client_urls_serve_them_too() {
     assert!(ask(&fake, Surface::Metrics, "GET /version").starts_with("HTTP/1.1 404"));
     let allowed = "access-control-allow-origin";
     assert_eq!(header(&ask(&fake, Surface::Metrics, "GET /health"), allowed), None);
-    assert_eq!(header(&ask(&fake, Surface::Client, "GET /health"), allowed), Some("*"));
+    assert_eq!(header(&ask(&fake, Surface::Client, "GET /health"), allowed), None);
     let preflight = ask(&fake, Surface::Client, "OPTIONS /v3/kv/put");
     assert!(preflight.starts_with("HTTP/1.1 200"), "{preflight}");
 }

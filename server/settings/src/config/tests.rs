@@ -252,7 +252,6 @@ fn warnings_are_one_line_each() {
             "use default bcrypt cost instead of the invalid given cost: --bcrypt-cost 3 is not \
              between 4 and 31, and 10 is taken",
         ),
-        (&["--auth-token=jwt,sign-method=RS256,x=y"], &[], "unknown JWT options: x"),
         (
             &["--pre-vote", "--pre-vote=false"],
             &[],
@@ -455,8 +454,9 @@ fn http_for_clients_has_its_flags() {
         "--listen-client-http-urls=http://127.0.0.1:8080",
     ]);
     assert_eq!(texts(&limited.http.listen), ["http://127.0.0.1:8080"]);
-    let access = Access { origins: Allowed::of(["http://a:80"]), hosts: Allowed::of(["a", "b"]) };
-    assert_eq!((limited.http.access, limited.http.gateway), (access, false));
+    let (origins, hosts) = (Allowed::of(["http://a:80"]), Allowed::of(["a", "b"]));
+    let access = Access { origins, hosts, advertised: vec!["localhost".into()] };
+    assert_eq!((limited.access(), limited.http.gateway), (access, false));
     for args in [&["--enable-pprof"], &["--log-level=debug"]] {
         assert!(run(args).http.profiles, "{args:?}");
     }

@@ -211,7 +211,7 @@ async fn a_member_whose_index_exceeds_the_budget_takes_writes() {
 async fn a_flood_of_large_puts_waits_and_is_not_refused() {
     const BUDGET: u64 = 128 << 20;
     let budget = format!("--memory-bytes={BUDGET}");
-    let server = Server::start("flood", &[&budget]).await;
+    let server = Server::start("flood", &[&budget, "--metrics-key-names"]).await;
     let (mut flood, value) = (JoinSet::new(), "v".repeat(1_000_000));
     // The usual channel gives each call 6 s, and the last put of the flood may wait longer.
     let endpoint = Endpoint::from_shared(server.layout.client_url(0));

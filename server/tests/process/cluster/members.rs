@@ -289,6 +289,7 @@ async fn members_with_equal_data_pass_their_hash_checks() {
     let mut cluster = Cluster::begin("hashes", 3, 0);
     let checks = [
         "--metrics=extensive",
+        "--metrics-key-names",
         "--corrupt-check-time=1s",
         "--experimental-compact-hash-check-time=1s",
         "--feature-gates=CompactHashCheck=true,InitialCorruptCheck=true",

@@ -353,7 +353,7 @@ async fn hosts_and_origins_can_be_limited() {
         (response.status, allowed)
     };
     assert_eq!(get("/version", "db:2379", "http://page:80"), (200, Some("http://page:80".into())));
-    assert_eq!(get("/version", "127.0.0.1", "http://other:80"), (200, None));
+    assert_eq!(get("/version", "127.0.0.1", "http://other:80"), (403, None));
     for path in ["/version", "/health", "/metrics", "/v3/kv/range"] {
         assert_eq!(get(path, "evil:2379", "http://page:80"), (421, None), "{path}");
     }

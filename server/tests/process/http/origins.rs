@@ -5,7 +5,7 @@ use holdfast_client::secure::{ClientTls, Secure};
 use holdfast_jepsen::harness::{Authority, free_port};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::web::post_with;
+use super::web::{post_with, send};
 use crate::rig::{Cluster, Server, ctl};
 use crate::tools::proxies::Proxy;
 
@@ -136,9 +136,13 @@ async fn a_web_page_of_another_origin_cannot_use_a_client_certificate_at_a_proxy
 }
 
 #[tokio::test]
-async fn a_cors_list_keeps_other_origins_from_the_gateway() {
-    for (flag, status, stored) in [(LIST, 403, ""), ("--cors=*", 200, "a\n\n")] {
-        let server = Server::start("origins-list", &[flag]).await;
+async fn only_cors_opens_the_gateway_to_other_origins() {
+    for (flags, status, stored, allowed) in [
+        (&[][..], 403, "", None),
+        (&[LIST], 403, "", Some("https://page.example")),
+        (&["--cors=*"], 200, "a\n\n", Some("*")),
+    ] {
+        let server = Server::start("origins-list", flags).await;
         let put = |path, fields: Fields<'_>| {
             let fields: String = fields.iter().map(|(n, v)| format!("{n}: {v}\r\n")).collect();
             post_with(server.layout.ports[0].0, path, &fields, r#"{"key":"YQ=="}"#)
@@ -148,7 +152,26 @@ async fn a_cors_list_keeps_other_origins_from_the_gateway() {
         }
         assert_eq!(ctl(&server, &["get", "a"]), stored);
         assert_eq!(HARMLESS.map(|fields| put("/v3/kv/put", fields).status), [200; 3]);
-        let allowed = if flag == LIST { "https://page.example" } else { "*" };
-        assert_eq!(put("/v3/kv/put", NAMED).field("access-control-allow-origin"), Some(allowed));
+        assert_eq!(put("/v3/kv/put", NAMED).field("access-control-allow-origin"), allowed);
+    }
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
+async fn a_browser_must_use_a_name_of_the_member_and_a_program_need_not() {
+    let metrics = free_port().expect("there is one");
+    let listen = format!("--listen-metrics-urls=http://127.0.0.1:{metrics}");
+    let flags = [&*listen, "--advertise-client-urls=http://db:1"];
+    let server = Server::start("origins-rebound", &flags).await;
+    for port in [server.layout.ports[0].0, metrics] {
+        for (fields, status) in [
+            ("host: rebound\r\norigin: http://rebound", 421),
+            ("host: rebound\r\naccept-language: en", 421),
+            ("host: db:1\r\norigin: http://db:1", 200),
+            ("host: rebound", 200),
+        ] {
+            let request = format!("GET /livez HTTP/1.1\r\n{fields}\r\n\r\n");
+            assert_eq!(send(port, request.as_bytes()).status, status, "{port} {fields}");
+        }
     }
 }

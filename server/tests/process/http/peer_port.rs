@@ -67,7 +67,9 @@ async fn the_peer_port_answers_no_web_page_of_another_origin() {
     for (field, status) in [
         ("origin: http://other", 403),
         ("sec-fetch-site: cross-site", 403),
-        ("origin: http://x", 200),
+        ("origin: http://x", 403),
+        ("accept-language: en", 403),
+        ("accept: */*", 200),
     ] {
         let request = format!("GET /members HTTP/1.1\r\nhost: x\r\n{field}\r\n\r\n");
         assert_eq!(send(server.layout.ports[0].1, request.as_bytes()).status, status, "{field}");

@@ -91,8 +91,9 @@ pub fn read(stream: TcpStream) -> Response {
 /// Sends a POST with additional header fields, each with its line end.
 pub fn post_with(port: u16, path: &str, fields: &str, body: &str) -> Response {
     let length = body.len();
-    let head =
-        format!("POST {path} HTTP/1.1\r\nhost: x\r\n{fields}content-length: {length}\r\n\r\n");
+    let head = format!(
+        "POST {path} HTTP/1.1\r\nhost: localhost\r\n{fields}content-length: {length}\r\n\r\n"
+    );
     send(port, &[head.as_bytes(), body.as_bytes()].concat())
 }
 

@@ -7,8 +7,9 @@
 //! | `/proxy/metrics` | the proxy's own metrics |
 //! | `/debug/pprof/` | profiles, at `--listen-addr` with `--enable-pprof` |
 //!
-//! Laws: (1) everything else is 404, as from etcd's proxy; (2) the proxy has no `--cors`, so no web
-//! page of another origin may use a browser's client certificate.
+//! Laws: (1) everything else is 404, as from etcd's proxy; (2) the proxy has no `--cors` and no
+//! `--host-whitelist`, so it refuses all web pages of other origins, and a browser without TLS must
+//! use an IP address or `localhost`.
 //!
 //! Worked example: without a reachable member, `/health` has the status 503 and
 //! `{"health":"false","reason":"GET ERROR:…"}`.

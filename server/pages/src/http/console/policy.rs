@@ -15,11 +15,12 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use holdfast_http::access::Access;
 use holdfast_settings::config::{Config, MemberUrl};
-use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
+use http::{HeaderMap, HeaderValue, Method, Request, header};
 
 use super::ROOT;
-use crate::http::{Reply, Transport, Visitor, access, error};
+use crate::http::{Reply, Transport, Visitor};
 
 const FIELDS: [(&str, &str); 7] = [
     (
@@ -39,7 +40,7 @@ const FIELDS: [(&str, &str); 7] = [
 pub(super) struct Policy {
     /// The URLs for the log.
     pub addresses: BTreeSet<String>,
-    names: BTreeSet<String>,
+    access: Access,
 }
 
 impl Policy {
@@ -48,33 +49,20 @@ impl Policy {
         let http = &config.http.listen;
         let is_local = config.listen_client.iter().chain(http).all(MemberUrl::is_loopback);
         let served = if http.is_empty() { &config.listen_client } else { http };
-        let names = config.advertise_client.iter().map(MemberUrl::host).chain(["localhost"]);
-        let names = names.chain(config.http.access.hosts.names());
         config.http.console.unwrap_or(is_local).then(|| Policy {
             addresses: served
                 .iter()
                 .filter(|url| !url.is_unix())
                 .map(|url| address(url, config))
                 .collect(),
-            names: names.map(str::to_ascii_lowercase).collect(),
+            access: config.access(),
         })
     }
 
     /// Refuses a request for a foreign host (law 2).
     pub fn refusal<B>(&self, request: &Request<B>) -> Option<Reply> {
-        let is_secure = Visitor::transport(request) != Transport::Plain;
-        let place = request.headers().get(header::HOST).and_then(|host| host.to_str().ok());
-        let host = access::name_of(place.unwrap_or_default())
-            .trim_matches(['[', ']'])
-            .to_ascii_lowercase();
-        (!is_secure && !self.names.contains(&host) && host.parse::<IpAddr>().is_err()).then(|| {
-            let text = format!(
-                "The console does not know the host {host:?}.\n\
-                 Use an IP address or a name of --advertise-client-urls, or list all names of this \
-                 member in --host-whitelist."
-            );
-            error(StatusCode::MISDIRECTED_REQUEST, &text)
-        })
+        let is_plain = Visitor::transport(request) == Transport::Plain;
+        is_plain.then(|| self.access.unknown_host(request)).flatten()
     }
 }
 

@@ -8,13 +8,13 @@ use holdfast_http::access::{Access, Allowed};
 
 use super::places::bindable;
 use crate::config::scan::Values;
-use crate::config::{ConfigError, MemberUrl};
+use crate::config::{Config, ConfigError, MemberUrl};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpFlags {
     /// `--listen-client-http-urls`; may be empty.
     pub listen: Vec<MemberUrl>,
-    /// `--cors`, `--host-whitelist`
+    /// `--cors`, `--host-whitelist`. [`Config::access`] adds the advertised hosts.
     pub access: Access,
     /// `--enable-console`; `None` for `auto`.
     pub console: Option<bool>,
@@ -40,11 +40,20 @@ pub(in crate::config) fn read(
         (values.text("enable-console") != "auto").then(|| values.switch("enable-console"));
     Ok(HttpFlags {
         listen,
-        access: Access { origins: origins(&values.list("cors"))?, hosts },
+        access: Access { origins: origins(&values.list("cors"))?, hosts, advertised: Vec::new() },
         console,
         gateway: values.switch("enable-grpc-gateway"),
         profiles: values.switch("enable-pprof") || values.text("log-level") == "debug",
     })
+}
+
+impl Config {
+    /// The origins and hosts that HTTP requests may have. A program that embeds a member may change
+    /// the advertised URLs after the flags are read.
+    pub fn access(&self) -> Access {
+        let advertised = self.advertise_client.iter().map(|url| url.host().to_owned()).collect();
+        Access { advertised, ..self.http.access.clone() }
+    }
 }
 
 /// Reads `--cors`: `*`, nothing, or URLs without a path.
@@ -65,9 +74,7 @@ mod tests {
     #[test]
     fn origins_are_urls() {
         let origins = |text| origins(&crate::config::value::list(text));
-        for open in ["", "*"] {
-            assert_eq!(origins(open), Ok(Allowed::default()));
-        }
+        assert_eq!(["", "*"].map(origins), [Ok(Allowed::Unset), Ok(Allowed::All)]);
         let two = origins("https://a.example:443, http://b:80");
         assert_eq!(two, Ok(Allowed::of(["https://a.example:443", "http://b:80"])));
         for bad in ["a", "http://a", "http://a:80/x", "*,http://a:80", "ftp://a:80", ","] {
