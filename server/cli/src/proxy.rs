@@ -17,15 +17,11 @@ pub mod tcp;
 use holdfast_core::store::{Fault, FaultKind};
 use holdfast_host::start::supervisor;
 use holdfast_host::start::supervisor::Ended;
-use tracing::warn;
 
 use command::{Order, Proxy};
 
 /// Runs a proxy until a signal or a fault ends it.
 pub fn run(order: &Order) -> Result<Ended, Fault> {
-    for word in &order.strays {
-        warn!(word, "this is no flag, and is ignored");
-    }
     supervisor::run(async |signals| match order.proxy {
         Proxy::Gateway => tcp::run(&order.flags, signals).await,
         Proxy::Grpc => grpc::run(&order.flags, signals).await,

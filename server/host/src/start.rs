@@ -106,6 +106,9 @@ pub fn run<'a>(
 ) -> LocalBoxFuture<'a, Result<(), Failure>> {
     Box::pin(async move {
         features::check(config, hosting.owns_process)?;
+        config.check_tls().map_err(|why| {
+            Fault::of(FaultKind::Setting, "cannot prepare TLS", "the settings", why)
+        })?;
         archive_checks::check_settings(config)?;
         let machine = RealMachine(hosting);
         let member = async || run_on(machine, config, control).await;

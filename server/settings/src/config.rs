@@ -10,7 +10,8 @@
 //!  2. A flag and its `ETCD_*` variable exclude each other. An empty variable counts as not set. An
 //!     empty flag means the same as in etcd, mostly the default. Numbers and switches cannot be
 //!     empty.
-//!  3. No flag is silently without effect: it is served, or named in a warning, or refused.
+//!  3. No flag is silently without effect: it is served, or named in a warning, or refused. A setting
+//!     that protects something is served or refused (`protections.rs`).
 //!  4. Exit code 2 is for a flag that cannot be parsed, 1 for a value that is not allowed.
 //!
 //! Worked example: `-name m1 --heartbeat-interval=50 --pre-vote=false` gives a member `m1` with
@@ -38,6 +39,7 @@ mod flags;
 mod gates;
 mod host;
 pub mod ids;
+mod protections;
 mod scan;
 mod sections;
 #[doc(hidden)]
@@ -57,7 +59,7 @@ pub use sections::auth::{AuthFlags, TokenFlag};
 pub use sections::cluster::{ClusterState, InitialMember, check_advertised, initial_members};
 pub use sections::discovery::{Discovery, DiscoveryService};
 pub use sections::http::HttpFlags;
-pub use sections::tls::TlsFlags;
+pub use sections::tls::{TlsFlags, check_enforceable};
 pub use sections::tracing::TracingFlags;
 use sections::{archive, auth, checks, cluster, discovery, http, logs, places, tls, tracing};
 pub use text::{GIT_SHA, version, version_of_commit};

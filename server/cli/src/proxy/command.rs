@@ -53,8 +53,6 @@ impl Proxy {
 pub struct Order {
     pub proxy: Proxy,
     pub flags: Flags,
-    /// Surplus operands. etcd ignores them silently.
-    pub strays: Vec<String>,
 }
 
 impl Order {
@@ -90,7 +88,14 @@ pub fn parse(proxy: Proxy, args: &[OsString]) -> Result<Parsed, String> {
     let mut words = operands.all.iter().map(|word| String::from_utf8_lossy(word).into_owned());
     match words.next().as_deref() {
         None | Some("help") => Ok(Parsed::Help(help(proxy))),
-        Some("start") => Ok(Parsed::Run(Order { proxy, flags, strays: words.collect() })),
+        // etcd ignores further words. But `--insecure-skip-tls-verify false` would then skip the check.
+        Some("start") => match words.next() {
+            None => Ok(Parsed::Run(Order { proxy, flags })),
+            Some(word) => Err(hint(format!(
+                "{:?} is no flag: remove it, or join it to its flag with =",
+                holdfast_tls::secrets::argument(&word)
+            ))),
+        },
         Some(other) => Err(hint(format!("unknown command {other:?} for \"{name}\": use start"))),
     }
 }
@@ -124,11 +129,10 @@ mod tests {
 
     #[test]
     fn flags_may_stand_anywhere_and_a_repeated_list_flag_appends() {
-        let words = "--endpoints a:1,b:2 start --retry-delay=5s --endpoints c:3 more";
+        let words = "--endpoints a:1,b:2 start --retry-delay=5s --endpoints c:3";
         let Ok(Parsed::Run(order)) = parsed(words) else { panic!("it is an order") };
         assert_eq!(order.flags.list("endpoints"), ["a:1", "b:2", "c:3"]);
         assert_eq!(order.flags.span("retry-delay").as_secs(), 5);
-        assert_eq!(order.strays, ["more"]);
     }
 
     #[test]
@@ -139,6 +143,7 @@ mod tests {
         }
         for (words, why) in [
             ("stop", "unknown command \"stop\" for \"gateway\": use start"),
+            ("start --insecure-discovery false", "\"false\" is no flag"),
             ("start --listen 1", "unknown flag: --listen"),
             ("start --retry-delay 5", "for \"--retry-delay\" flag"),
         ] {

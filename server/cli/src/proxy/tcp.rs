@@ -122,6 +122,12 @@ pub async fn run(flags: &Flags, mut signals: Signals) -> Result<Ended, Fault> {
 }
 
 async fn start(flags: &Flags) -> Result<(Rc<Gateway>, Listener), Fault> {
+    let checks = !flags.text("discovery-srv").is_empty() && !flags.switch("insecure-discovery");
+    if !checks && !flags.text("trusted-ca-file").is_empty() {
+        let why = "a gateway checks no client, and checks members only with --discovery-srv and \
+                   without --insecure-discovery: remove the flag";
+        return Err(fault("cannot use a flag", "--trusted-ca-file", why));
+    }
     let targets = endpoints::of(flags, "trusted-ca-file").await?;
     let is_file = |url: &str| url.starts_with("unix:") || url.starts_with("unixs:");
     if let Some(target) = targets.iter().find(|target| is_file(&target.url)) {

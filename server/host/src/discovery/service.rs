@@ -105,6 +105,10 @@ fn options(flags: &DiscoveryService) -> Options {
         skip_verify: flags.skip_verify,
         report: |why| warn!("{why}"),
     });
+    let secure = match flags.server_name.as_str() {
+        "" => secure,
+        name => secure.for_domain(name),
+    };
     let caller = match (flags.user.as_str(), flags.password.clone()) {
         (_, secret) if secret.0.is_empty() => Caller::Nobody,
         ("", token) => Caller::Token(token),

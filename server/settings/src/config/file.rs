@@ -8,20 +8,22 @@
 //!     takes: `5s`, a list as one text, `"100"`.
 //!  2. The error for a refused value names its file, line and key.
 //!  3. A key without effect causes a warning, unless it has no value. etcd does not warn.
+//!     `protections.rs` refuses such a key if it protects something.
 //!  4. An item of a list is one value, even if it is empty or has a comma.
 //!
 //! Worked example: line 9 of `etcd.yml`, `client-cert-auth: ja` below `client-transport-security:`,
 //! is refused with
 //! `etcd.yml:9: client-transport-security.client-cert-auth: "ja" is not true or false`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use super::flags::{Flag, Kind, Support};
+use super::protections::Lost;
 use super::scan::{Values, check};
 use super::{ConfigError, size, url, value};
 use keys::Key;
-use yaml::{Setting, Value};
+use yaml::{Document, Setting, Value};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Origin {
@@ -47,7 +49,11 @@ impl Origin {
     }
 }
 
-pub(super) fn read(path: &str, bytes: io::Result<Vec<u8>>) -> Result<Values, ConfigError> {
+/// The values that count, and the keys that do not.
+pub(super) fn read(
+    path: &str,
+    bytes: io::Result<Vec<u8>>,
+) -> Result<(Values, Vec<Lost>), ConfigError> {
     let text =
         text(bytes).map_err(|why| ConfigError::unfit(format!("--config-file {path}: {why}")))?;
     let document = yaml::parse(&text).map_err(|flaw| at(path, flaw.line, &flaw.what))?;
@@ -72,13 +78,31 @@ pub(super) fn read(path: &str, bytes: io::Result<Vec<u8>>) -> Result<Values, Con
     for (flag, value) in taken.values {
         values.set(flag, &value);
     }
-    if taken.has_discovery_server_name {
-        values.given.insert("discovery-insecure-transport", "false".to_owned());
-    }
+    values.discovery_server_name = taken.discovery_server_name;
     values.client_common_names = taken.client_common_names;
     values.discovery_auth_token = taken.discovery_auth_token;
     values.origin = Some(Origin { path: path.to_owned(), lines: taken.lines });
-    Ok(values)
+    Ok((values, lost(path, &document)))
+}
+
+/// The keys that do not count, except those that only hold a value for an alias (`*a`).
+fn lost(path: &str, document: &Document) -> Vec<Lost> {
+    let (read, others): (Vec<_>, Vec<_>) = document.settings.iter().partition(|setting| {
+        matches!(keys::find(&setting.key), Key::Flag(_) | Key::ClientCommonNames)
+    });
+    // An alias repeats a key with its original line.
+    let source = |setting: &Setting| {
+        setting.key.rsplit_once('.').map(|(_, last)| (setting.line, last.to_owned()))
+    };
+    let used: BTreeSet<_> = read.into_iter().filter_map(source).collect();
+    let others = others.into_iter().filter(|it| source(it).is_none_or(|it| !used.contains(&it)));
+    let all = others.chain(&document.unread);
+    all.map(|Setting { key, line, value }| Lost {
+        place: format!("{path}:{line}: {}", shown(key)),
+        name: key.clone(),
+        value: switch(&one_text(value)),
+    })
+    .collect()
 }
 
 fn text(bytes: io::Result<Vec<u8>>) -> Result<String, String> {
@@ -117,7 +141,7 @@ struct FileSettings {
     lines: BTreeMap<&'static str, usize>,
     client_common_names: Vec<String>,
     discovery_auth_token: String,
-    has_discovery_server_name: bool,
+    discovery_server_name: String,
     /// Values under old names, which count only if the new name is not given.
     renamed: Vec<(&'static Flag, String, usize)>,
     dead: Vec<String>,
@@ -145,13 +169,7 @@ impl FileSettings {
                 };
             }
             Key::DiscoveryAuthToken => self.discovery_auth_token = one_text(value),
-            Key::DiscoveryServerName if one_text(value).is_empty() => {}
-            Key::DiscoveryServerName => {
-                self.has_discovery_server_name = true;
-                let effect = "only switches TLS on, as in etcd 3.7: the certificate must be for the \
-                              host of the endpoint";
-                self.warnings_by_line.push((*line, format!("{key} {effect}")));
-            }
+            Key::DiscoveryServerName => self.discovery_server_name = one_text(value),
             Key::Elsewhere(key) => {
                 self.warnings_by_line.push((
                     *line,

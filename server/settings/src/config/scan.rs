@@ -12,6 +12,7 @@ use holdfast_tls::secrets;
 
 use super::file::{self, Origin};
 use super::flags::{self, FLAGS, Flag, Kind, NEVER_EMPTY, Support, ZERO_IS_DEFAULT, removed};
+use super::protections::{self, Lost};
 use super::sections::cluster;
 use super::url::{self, MemberUrl};
 use super::{ConfigError, Machine, size, value};
@@ -36,6 +37,8 @@ pub struct Values {
     pub client_common_names: Vec<String>,
     /// A token for the discovery service, in place of a user. Only a file can set it.
     pub discovery_auth_token: String,
+    /// The name that the discovery service's certificate must have. Only a file can set it.
+    pub discovery_server_name: String,
 }
 
 /// Reads the arguments and then the variables, or instead the file that they name.
@@ -74,12 +77,16 @@ pub fn scan(
     if values.switch("version") {
         return Ok(Scanned::Version);
     }
+    let mut lost = values.lost(env);
     match values.file(env) {
         Some(path) => {
-            values = values.replaced_by(file::read(&path, (machine.read)(Path::new(&path)))?)
+            let (file, keys) = file::read(&path, (machine.read)(Path::new(&path)))?;
+            values = values.replaced_by(file);
+            lost.extend(keys);
         }
         None => values.read_environment(env)?,
     }
+    protections::check(&values, &lost)?;
     values.warn_of_flags();
     Ok(Scanned::Values(values))
 }
@@ -241,6 +248,25 @@ impl Values {
         let is_size = flag.kind != Kind::Text && size::is_bytes(flag.name);
         self.given
             .insert(flag.name, if is_size { size::expanded(value) } else { value.to_owned() });
+    }
+
+    /// The flags and variables that do not count: all beside a file, and otherwise unknown variables.
+    fn lost(&self, env: &[(String, String)]) -> Vec<Lost> {
+        let has_file = self.file(env).is_some();
+        let flags = self.given.iter().filter(|_| has_file);
+        let flags = flags.map(|(name, value)| (format!("--{name}"), *name, value));
+        let variables = env.iter().filter(|(variable, _)| {
+            has_file || flags::of_variable(variable).is_none_or(|name| flags::find(&name).is_none())
+        });
+        let variables = variables.filter_map(|(variable, value)| {
+            Some((variable.clone(), variable.strip_prefix("ETCD_")?, value))
+        });
+        let lost = flags.chain(variables).map(|(place, name, value)| Lost {
+            place,
+            name: name.replace('_', "-"),
+            value: value.clone(),
+        });
+        lost.collect()
     }
 
     /// The path of the file that replaces flags and variables.

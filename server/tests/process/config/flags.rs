@@ -171,6 +171,18 @@ fn an_invalid_command_line_ends_with_a_message_and_an_exit_code() {
     }
 }
 
+/// The refusal must come before an import, which etcd cannot go back from.
+#[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
+fn a_check_of_certificates_that_cannot_be_enforced_ends_the_start_before_any_file_is_made() {
+    let mut cluster = Cluster::prepare("flags-unenforced", 1);
+    let mut command = cluster.command(0);
+    let urls = format!("--listen-client-urls=https://{}", cluster.layout.client_address(0));
+    cluster.start_as(0, command.args([&urls, "--auto-tls", "--client-cert-auth"]));
+    has_all(&cluster.ends(0, 1), &["--auto-tls admits every client"]);
+    assert!(!cluster.layout.data_dir(0).exists());
+}
+
 /// The longest time for a command-line tool.
 const PATIENCE: Duration = Duration::from_secs(30);
 

@@ -157,6 +157,8 @@ async fn a_gateway_finds_members_by_srv_records() {
     let flags = ["--discovery-srv=one.test", "--insecure-discovery"];
     let said = gateway.refuses("gateway", &flags[..1], Some(&names));
     has_all(&said, &["there is no --insecure-discovery", "none of the discovered endpoints"]);
+    let unchecked = [flags[0], flags[1], "--trusted-ca-file=c"];
+    has_all(&gateway.refuses("gateway", &unchecked, Some(&names)), &["a gateway checks no client"]);
     gateway.start("gateway", &flags, Some(&names));
     gateway.kv().await.put(put("a", "1")).await.expect("it is forwarded");
     let said = gateway.refuses("gateway", &["--discovery-srv=two.test"], Some(&names));

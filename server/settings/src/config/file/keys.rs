@@ -18,7 +18,7 @@ pub enum Key {
     ClientCommonNames,
     /// A token for the discovery service, in place of a user. There is no flag for it.
     DiscoveryAuthToken,
-    /// A name for the discovery service's certificate. In etcd 3.7 it only switches TLS on.
+    /// The name that the discovery service's certificate must have. There is no flag for it.
     DiscoveryServerName,
     /// The key has no effect. A file sets the flag of this name with the given key instead.
     Elsewhere(&'static str),
@@ -84,7 +84,7 @@ fn is_key(flag: &Flag) -> bool {
 }
 
 /// The key with the common names that clients' certificates may have. There is no flag for them.
-const CLIENT_COMMON_NAMES: &str = "client-transport-security.allowed-cn";
+pub const CLIENT_COMMON_NAMES: &str = "client-transport-security.allowed-cn";
 
 /// Flags that no file can set.
 const FLAGS_ALONE: [&str; 4] = ["config-file", "version", "discovery-fallback", "v2-deprecation"];

@@ -225,9 +225,7 @@ discovery-config:
     assert!(flags.discovery.is_some() && flags.warnings.is_empty(), "{:?}", flags.warnings);
     assert_eq!(config(yaml), flags);
     let named = config(&yaml.replace("insecure-transport: false", "server-name: a"));
-    assert_eq!(named.discovery, flags.discovery, "the name switches TLS on");
-    let warnings = named.warnings;
-    assert!(warnings.len() == 1 && warnings[0].contains("only switches TLS on"), "{warnings:?}");
+    assert!(matches!(named.discovery, Some(Discovery::Service(it)) if it.server_name == "a"));
     let half = refused(b"discovery-config: {token: tok}");
     assert!(half.contains("both --discovery-token and --discovery-endpoints"), "{half}");
 }

@@ -4,7 +4,7 @@
 //! The crate `saphyr-parser` reads the syntax. This module turns its events into settings, and its
 //! errors into messages for the author of the file.
 //!
-//! `file.rs` interprets the values. All documents after the first are ignored.
+//! `file.rs` interprets the values. Only the first document counts.
 //!
 //! Laws: (1) every text gives a [`Document`] or a [`Flaw`] with its line; (2) the depth and the
 //! number of values are limited, including values that aliases repeat (`&a` and `*a`); (3) if a key
@@ -26,6 +26,8 @@ pub struct Document {
     pub repeated: Vec<Repeated>,
     /// The line where a second document begins, which is not read.
     pub second: Option<usize>,
+    /// The values that do not count: those of later documents, and the earlier ones of repeated keys.
+    pub unread: Vec<Setting>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -89,7 +91,9 @@ fn parse_strictly(text: &str) -> Result<Document, Flaw> {
             (Event::MappingStart(..), _) => {
                 reader.mapping("", 0)?;
                 reader.found.second = reader.rest()?;
-                return Ok(reader.found);
+                let mut found = std::mem::take(&mut reader.found);
+                found.unread.extend(reader.later_settings());
+                return Ok(found);
             }
             (Event::Scalar(text, style, ..), _) if is_nothing(&text, style) => {}
             (_, line) => {
@@ -180,6 +184,18 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// The values of all further documents, up to their first flaw.
+    fn later_settings(mut self) -> Vec<Setting> {
+        loop {
+            match self.next() {
+                Ok((Event::StreamEnd, _)) | Err(_) => break,
+                Ok((Event::MappingStart(..), _)) if self.mapping("", 0).is_err() => break,
+                Ok(_) => {}
+            }
+        }
+        self.found.settings
+    }
+
     /// Reads the rest of a mapping. `above` holds the keys that lead to it.
     fn mapping(&mut self, above: &str, depth: usize) -> Result<(), Flaw> {
         let mut lines: BTreeMap<String, usize> = BTreeMap::new();
@@ -197,7 +213,8 @@ impl<'a> Reader<'a> {
             };
             let key = if above.is_empty() { name } else { format!("{above}.{name}") };
             if let Some(first) = lines.insert(key.clone(), line) {
-                self.forget(&key);
+                let earlier = self.forget(&key);
+                self.found.unread.extend(earlier);
                 self.found.repeated.push(Repeated { key: key.clone(), first, last: line });
             } else if has_merged {
                 self.forget(&key);
@@ -251,12 +268,12 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Removes the earlier values of a key and of all keys below it.
-    fn forget(&mut self, key: &str) {
+    /// Removes the earlier values of a key and of all keys below it, and returns them.
+    fn forget(&mut self, key: &str) -> Vec<Setting> {
         let is_below = |other: &str| {
             other.strip_prefix(key).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
         };
-        self.found.settings.retain(|setting| !is_below(&setting.key));
+        self.found.settings.extract_if(.., |setting| is_below(&setting.key)).collect()
     }
 
     /// Explains common mistakes in plain words, and all others in the words of the parser.

@@ -5,8 +5,8 @@
 //! `--discovery-endpoints` can be given; (2) a token needs endpoints, and endpoints need a token.
 //!
 //! The configuration file has two keys without a flag below `discovery-config.client`. `auth.token`
-//! counts only without `auth.username`. `secure.server-name` switches TLS on, but the certificate
-//! must still be for the endpoint's host. An attempt to connect gets at least 20 s, and a dial
+//! counts only without `auth.username`. `secure.server-name` switches TLS on, and the certificate
+//! must be for that name. An attempt to connect gets at least 20 s, and a dial
 //! timeout of 0 means no limit.
 //!
 //! Worked example: `--discovery-srv example.com` asks DNS for `_etcd-server._tcp.example.com`, so
@@ -49,6 +49,8 @@ pub struct DiscoveryService {
     pub skip_verify: bool,
     /// `--discovery-cert`, `--discovery-key`, `--discovery-cacert`; may be empty.
     pub files: [String; 3],
+    /// The key `discovery-config.client.secure.server-name`; may be empty.
+    pub server_name: String,
     /// `--discovery-user`; may be empty.
     pub user: String,
     /// `--discovery-password`. If there is no user, this holds the token from the configuration key
@@ -124,6 +126,7 @@ fn service(
         insecure_transport: values.switch("discovery-insecure-transport"),
         skip_verify: values.switch("discovery-insecure-skip-tls-verify"),
         files: ["discovery-cert", "discovery-key", "discovery-cacert"].map(text),
+        server_name: values.discovery_server_name.clone(),
         user,
         password: Secret::from(secret),
     })

@@ -2,8 +2,9 @@
 //!
 //! The files are read when the member starts, and again when they change.
 //!
-//! Laws: (1) a URL with `https` needs a certificate, which is given or generated; (2) a URL that
-//! does not use the given certificate causes a warning, as in etcd.
+//! Laws: (1) a URL with `https` needs a certificate, which is given or generated; (2) a check of
+//! certificates is enforced, or the member does not start; (3) an explicit `http` URL is exempt and
+//! causes a warning, because a rolling move to TLS needs it.
 //!
 //! Worked example: with `--cert-file=a --key-file=b --trusted-ca-file=c`, clients must present
 //! certificates. Their common names become user names only with `--client-cert-auth`.
@@ -21,6 +22,8 @@ use crate::config::{Config, ConfigError, MemberUrl};
 pub struct TlsFlags {
     pub clients: TlsOptions,
     pub peers: TlsOptions,
+    /// The default URLs to listen on that no flag has chosen, although flags check certificates there.
+    unchosen: Vec<MemberUrl>,
 }
 
 pub(in crate::config) fn read(
@@ -80,7 +83,71 @@ pub(in crate::config) fn read(
     let (grpc, http) = (values.urls("listen-client-urls"), values.urls("listen-client-http-urls"));
     check(&clients, &[grpc, http, metrics].concat(), warnings)?;
     check(&peers, &values.urls("listen-peer-urls"), warnings)?;
-    Ok(TlsFlags { clients, peers })
+    let unchosen = [&clients, &peers].into_iter().filter(|options| checks_certificates(options));
+    let unchosen = unchosen.map(listen_flag).filter(|flag| !values.is_given(flag));
+    let unchosen = unchosen.flat_map(|flag| values.urls(flag)).collect();
+    Ok(TlsFlags { clients, peers, unchosen })
+}
+
+fn listen_flag(options: &TlsOptions) -> &'static str {
+    match options.side {
+        Side::Clients => "listen-client-urls",
+        Side::Peers => "listen-peer-urls",
+    }
+}
+
+/// Whether any setting limits who may connect.
+fn checks_certificates(options: &TlsOptions) -> bool {
+    options.demands_certificate() || options.revoked.is_some() || options.allowed != Allowed::All
+}
+
+/// Checks that a listener with TLS enforces the settings that limit who may connect.
+///
+/// # Errors
+/// The listener would admit everybody.
+pub fn check_enforceable(options: &TlsOptions) -> Result<(), String> {
+    let [auto, cert, key, ca] = ["auto-tls", "cert-file", "key-file", "trusted-ca-file"]
+        .map(|flag| options.side.flag(flag));
+    let side = options.side.name();
+    if !checks_certificates(options) {
+        Ok(())
+    } else if options.auto && options.own.is_none() {
+        Err(format!(
+            "{auto} admits every {side}, but other settings check {side} certificates: give {cert} \
+             and {key} instead, or remove those settings"
+        ))
+    } else if !options.demands_certificate() {
+        Err(format!(
+            "no {side} is asked for a certificate, so a list of revoked certificates or of allowed \
+             names keeps nobody out: set {ca}, or remove the list"
+        ))
+    } else {
+        Ok(())
+    }
+}
+
+impl Config {
+    /// Checks that the member enforces its checks of certificates (law 2). Parsing does not do this,
+    /// because a program that embeds a member may add URLs and certificates afterwards.
+    ///
+    /// # Errors
+    /// A port would admit everybody.
+    pub fn check_tls(&self) -> Result<(), String> {
+        let TlsFlags { clients, peers, unchosen } = &self.tls;
+        for (options, urls) in [(clients, &self.listen_client), (peers, &self.listen_peer)] {
+            if let Some(url) = urls.iter().find(|url| unchosen.contains(url)) {
+                let (side, flag) = (options.side.name(), listen_flag(options));
+                return Err(format!(
+                    "settings check {side} certificates, but the default URL {url} admits every \
+                     {side}: set --{flag} to an https URL, or to an http URL to serve without them"
+                ));
+            }
+            if self.wanted(options.side).is_some() {
+                check_enforceable(options)?;
+            }
+        }
+        Ok(())
+    }
 }
 
 /// The names that the certificates of clients and of peers may have. As in etcd, an empty flag is a
@@ -143,7 +210,7 @@ fn key_files(values: &Values, cert: &str, key: &str) -> Result<Option<KeyFiles>,
     }
 }
 
-/// Refuses an `https` URL without a certificate (law 1), and warns of unused TLS flags (law 2).
+/// Refuses an `https` URL without a certificate (law 1), and warns of unused TLS flags (law 3).
 fn check(
     options: &TlsOptions,
     urls: &[MemberUrl],
@@ -152,20 +219,6 @@ fn check(
     let side = options.side.name();
     if options.auto && options.own.is_some() {
         warnings.push(format!("ignoring {side} auto TLS since certs given"));
-    } else if options.auto && options.demands_certificate() {
-        let [auto, auth, ca] =
-            ["auto-tls", "client-cert-auth", "trusted-ca-file"].map(|flag| options.side.flag(flag));
-        warnings.push(format!(
-            "{auto} asks nobody for a certificate, as in etcd: {auth} and {ca} have no effect beside it"
-        ));
-    }
-    let has_lists = options.revoked.is_some() || options.allowed != Allowed::All;
-    if has_lists && !options.demands_certificate() {
-        let ca = options.side.flag("trusted-ca-file");
-        warnings.push(format!(
-            "no {side} is asked for a certificate, so lists of revoked certificates or of allowed names keep \
-             none out: set {ca}"
-        ));
     }
     for url in urls {
         if url.is_secure() && options.own.is_none() && !options.auto {
@@ -184,6 +237,9 @@ fn check(
             warnings.push(format!(
                 "scheme is http or unix while {flag} is enabled; ignoring client cert auth for this URL: {url}"
             ));
+        } else if !url.is_secure() && checks_certificates(options) {
+            warnings
+                .push(format!("{url} has no TLS, so it admits every {side} without a certificate"));
         }
     }
     Ok(())
@@ -219,7 +275,7 @@ mod tests {
 
     #[test]
     fn kubeadm_s_tls_flags_configure_clients_and_peers() {
-        let TlsFlags { clients, peers } = parse(KUBEADM).expect("is valid").tls;
+        let TlsFlags { clients, peers, .. } = parse(KUBEADM).expect("is valid").tls;
         let files = |certificate: &str, key: &str| {
             Some(KeyFiles { certificate: certificate.into(), key: key.into() })
         };
@@ -291,22 +347,31 @@ mod tests {
         assert!(warnings(&ours).is_empty());
         let said = warnings(&[&ours[..], &both].concat());
         assert_eq!(said, ["ignoring client auto TLS since certs given"]);
-        let said = warnings(&[&ours[..], &["--trusted-ca-file=c"]].concat());
-        assert!(said[0].starts_with("--auto-tls asks nobody for a certificate"), "{said:?}");
     }
 
     #[test]
-    fn a_revocation_or_allow_list_without_a_trusted_ca_causes_a_warning() {
-        for (list, ca) in [
-            ("--client-crl-file=l", "--trusted-ca-file"),
-            ("--client-cert-allowed-hostname=a", "--trusted-ca-file"),
-            ("--peer-crl-file=l", "--peer-trusted-ca-file"),
-            ("--peer-cert-allowed-cn=a", "--peer-trusted-ca-file"),
+    fn a_check_of_certificates_is_enforced_or_prevents_the_start() {
+        let client = "--advertise-client-urls=https://a:1 --listen-client-urls=https://127.0.0.1:1";
+        let own = format!("{client} --cert-file=c --key-file=k");
+        let peer = "--listen-peer-urls=https://127.0.0.1:2";
+        let own_peer = format!("{peer} --peer-cert-file=c --peer-key-file=k");
+        for (urls, flags, why) in [
+            (client, "--auto-tls --client-cert-auth", "--auto-tls admits every client"),
+            (client, "--auto-tls --trusted-ca-file=c", "--auto-tls admits every client"),
+            (peer, "--peer-auto-tls --peer-cert-allowed-cn=a", "--peer-auto-tls admits every peer"),
+            (&own, "--client-crl-file=l", "set --trusted-ca-file"),
+            (&own, "--client-cert-allowed-hostname=a", "set --trusted-ca-file"),
+            (&own_peer, "--peer-crl-file=l", "set --peer-trusted-ca-file"),
+            (&own_peer, "--peer-cert-allowed-hostname=a", "set --peer-trusted-ca-file"),
+            ("", "--client-cert-auth", "set --listen-client-urls"),
+            (&own, "--peer-trusted-ca-file=c", "set --listen-peer-urls"),
+            (&own, "--auto-tls --trusted-ca-file=c --client-crl-file=l", ""),
+            (&own_peer, "--peer-client-cert-auth --peer-cert-allowed-cn=a", ""),
+            ("--listen-peer-urls=http://localhost:2380", "--peer-trusted-ca-file=c", ""),
         ] {
-            let said = parse(&[list]).expect("is valid").warnings;
-            assert!(said.iter().any(|it| it.ends_with(&format!("none out: set {ca}"))), "{said:?}");
-            let said = parse(&[list, &format!("{ca}=c")]).expect("is valid").warnings;
-            assert!(said.is_empty(), "{said:?}");
+            let args: Vec<&str> = urls.split_whitespace().chain(flags.split(' ')).collect();
+            let found = parse(&args).expect("is valid").check_tls().err().unwrap_or_default();
+            assert!(found.contains(why) && found.is_empty() == why.is_empty(), "{args:?}: {found}");
         }
     }
 }

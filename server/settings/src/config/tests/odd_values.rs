@@ -15,9 +15,13 @@ use super::*;
 const RECORDED: &str = include_str!("odd_values.jsonl");
 
 /// The values that etcd starts with and Holdfast refuses. `docs/DIFFERENCES.md` has the reasons.
-const REFUSED: [(&str, &str); 3] = [
+const REFUSED: [(&str, &str); 7] = [
     ("advertise-client-urls", "http://localhost:65536"),
     ("advertise-client-urls", "http://[::1%25lo]:2379"),
+    ("bcrypt-cost", "0X3e8"),
+    ("bcrypt-cost", "4294967296"),
+    ("bcrypt-cost", "1e3"),
+    ("bcrypt-cost", "+1000"),
     ("cipher-suites", "TLS_RSA_WITH_AES_128_CBC_SHA"),
 ];
 
@@ -132,7 +136,8 @@ fn the_values_that_etcd_starts_with_are_accepted() {
     let mut wrong = Vec::new();
     for line in lines() {
         for value in values(&line["starts"]) {
-            let is_listed = REFUSED.contains(&(line["flag"].as_str().unwrap_or_default(), &value));
+            let name = line["flag"].as_str().or(line["key"].as_str());
+            let is_listed = REFUSED.contains(&(name.unwrap_or_default(), &value));
             let refusal = refusal(&line, &value);
             if refusal.is_some() != is_listed {
                 wrong.push(format!("{value:?} in {line}: {refusal:?}"));

@@ -227,6 +227,7 @@ fn the_settings_with_which_other_programs_start_etcd_are_accepted() {
         };
         assert_eq!(config.warnings.len(), system.warnings, "{}: {:?}", system.by, config.warnings);
         assert_eq!(config.initial_flaw, None, "{}", system.by);
+        assert_eq!(config.check_tls(), Ok(()), "{}", system.by);
     }
 }
 
