@@ -31,6 +31,10 @@ impl Proxy {
         let address = SocketAddr::from(([127, 0, 0, 1], port));
         let mut command = Command::new(&layout.binary);
         command.args(["grpc-proxy", "start", "--namespace", namespace]);
+        if side == Side::Holdfast && !namespace.is_empty() {
+            // The scripts compact and change users through the proxy, which etcd's always allows.
+            command.arg("--namespace-allow=compaction,users");
+        }
         command.args(["--endpoints", &layout.client_url(0), "--listen-addr", &address.to_string()]);
         let process =
             Process::spawn(&mut command, &layout.dir.join("proxy.log")).map_err(failed)?;

@@ -7,10 +7,10 @@
 //! | `calls.rs` | the calls of clients |
 //! | `upstream.rs` | the connections to members |
 //! | `watches.rs`, `watching.rs` | watches of the same range share one watch at a member |
-//! | `admission.rs` | a member decides on each new watch |
+//! | `admission.rs` | a member decides on each new watch and each cached read |
 //! | `renewals.rs` | renewals of the same lease share one request |
 //! | `reads.rs` | answers to serializable reads, which are kept for a second |
-//! | `space.rs` | `--namespace` |
+//! | `space.rs`, `confinement.rs` | `--namespace`: the prefix of keys, and the calls that are refused |
 //! | `members.rs` | the list of proxies |
 //! | `pages.rs` | health and metrics over HTTP/1 |
 //!
@@ -21,6 +21,7 @@
 
 mod admission;
 mod calls;
+mod confinement;
 mod members;
 mod options;
 mod pages;
@@ -144,7 +145,8 @@ async fn start(flags: &Flags) -> Result<Started, Fault> {
     let streams = Rc::new(Streams::new(0, STREAM_BYTES_MAX));
     let space = Space::new(&options.namespace);
     let mut proxy = Proxy::new(streams.clone(), upstream, space.clone());
-    proxy.is_ordered = options.is_ordered;
+    proxy.confinement = options.confinement.clone();
+    (proxy.is_ordered, proxy.caches_permissions) = (options.is_ordered, options.caches_permissions);
     if !options.advertised.is_empty() {
         let members = Rc::new(Members::new(&options.advertised));
         if let Some((prefix, ttl)) = &options.resolver {

@@ -48,7 +48,7 @@ impl Watching {
         (watching, created)
     }
 
-    async fn ask(&self, request: RequestUnion) {
+    pub async fn ask(&self, request: RequestUnion) {
         let request = pb::WatchRequest { request_union: Some(request) };
         self.requests.send(request).await.expect("the stream is open");
     }

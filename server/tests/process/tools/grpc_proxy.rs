@@ -9,18 +9,21 @@ use holdfast_client::keeper::{Keeper, Renewal};
 use holdfast_client::watches::Watches;
 use holdfast_jepsen::client;
 use holdfast_jepsen::harness::{Authority, Signal};
-use pb::{KvClient, LeaseClient};
+use pb::request_op::Request;
+use pb::watch_request::RequestUnion;
+use pb::{AuthClient, KvClient, LeaseClient, MaintenanceClient};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
+use tonic::Code;
 use tonic::codegen::tokio_stream;
 use tonic::transport::Endpoint;
 
 use crate::api::streams::{Watching, watch};
 use crate::cluster::members::requiring;
-use crate::proto::etcdserverpb as pb;
-use crate::rig::{self, Server, get, has_all, http_get, put, run};
+use crate::proto::{etcdserverpb as pb, v3electionpb as epb, v3lockpb as lpb};
+use crate::rig::{self, Server, get, has_all, http_get, put, refused, run};
 use crate::tools::proxies::Proxy;
 
 const PATIENCE: Duration = Duration::from_secs(40);
@@ -89,6 +92,116 @@ async fn clients_of_a_proxy_see_only_the_keys_of_its_namespace() {
     has_all(&http_get(port, "/debug/pprof/profile?seconds=0"), &["400 Bad Request"]);
     let said = proxy.refuses("grpc-proxy", &["--resolver-prefix=/p"], None);
     has_all(&said, &["invalid resolver-ttl 0"]);
+}
+
+/// Asserts that a namespace has refused a call, and has named the flag that allows it.
+fn is_beyond<T: std::fmt::Debug>(result: Result<T, tonic::Status>, area: &str) {
+    let status = result.expect_err("it reaches beyond the namespace");
+    assert_eq!(status.code(), Code::PermissionDenied, "{status:?}");
+    has_all(status.message(), &[&format!("--namespace-allow={area}")]);
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
+async fn a_namespace_refuses_the_calls_that_concern_the_whole_cluster() {
+    let server = Server::start("proxy-whole", &[]).await;
+    let proxy = started("proxy-whole-front", &server, &["--namespace=app/"]).await;
+    for value in ["old", "new"] {
+        server.kv().await.put(put("other", value)).await.expect("is put");
+    }
+    let file = proxy.cluster.layout.dir.join("copy.db").display().to_string();
+    let save = ["snapshot", "save", &file];
+    for (args, area) in [
+        (&save[..], "snapshots"),
+        (&["compact", "3"], "compaction"),
+        (&["endpoint", "hashkv"], "maintenance"),
+        (&["member", "add", "new", "--learner", "--peer-urls=http://127.0.0.1:1"], "members"),
+        (&["role", "list"], "users"),
+    ] {
+        let (said, well) = ctl(&proxy, args);
+        assert!(!well && said.contains(&format!("--namespace-allow={area}")), "{args:?}: {said}");
+    }
+    let channel = client::channel(&proxy.cluster.layout.client_url(0)).await.expect("it listens");
+    let raise = pb::AlarmRequest { action: 1, member_id: 1, alarm: 1 };
+    is_beyond(MaintenanceClient::new(channel.clone()).alarm(raise).await, "maintenance");
+    assert_eq!(rig::ctl(&server, &["get", "other", "--rev=2"]), "other\nold\n");
+    for args in [&["endpoint", "health"], &["endpoint", "status"], &["auth", "status"]] {
+        let (said, well) = ctl(&proxy, args);
+        assert!(well, "{args:?}: {said}");
+    }
+
+    // Kubernetes' API server announces each compaction.
+    let mut kv = KvClient::new(channel);
+    let to = |revision| pb::CompactionRequest { revision, physical: false };
+    kv.put(put("compact_rev_key", "3")).await.expect("is put");
+    is_beyond(kv.compact(to(4)).await, "compaction");
+    kv.compact(to(3)).await.expect("it was announced");
+
+    let flags = ["--namespace=app/", "--namespace-allow=snapshots,compaction"];
+    let open = started("proxy-whole-open", &server, &flags).await;
+    assert!(ctl(&open, &save).1 && ctl(&open, &["compact", "4"]).1);
+    assert!(!ctl(&open, &["role", "list"]).1, "the other areas stay closed");
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
+async fn a_lease_does_not_lead_out_of_a_namespace() {
+    let server = Server::start("proxy-leases", &[]).await;
+    let proxy = started("proxy-leases-front", &server, &["--namespace=app/"]).await;
+    let channel = client::channel(&proxy.cluster.layout.client_url(0)).await.expect("it listens");
+    let (mut kv, mut leases) = (KvClient::new(channel.clone()), LeaseClient::new(channel.clone()));
+    let (empty, own, shared, foreign) = (1, 2, 3, 4);
+    for id in [empty, own, shared, foreign] {
+        leases.lease_grant(pb::LeaseGrantRequest { id, ttl: 600 }).await.expect("is granted");
+    }
+    let on = |lease, key: &str| pb::PutRequest { lease, ..put(key, "1") };
+    // The proxy remembers a lease of this size, and must still check its revocation.
+    for key in 0..70 {
+        kv.put(on(shared, &format!("k{key}"))).await.expect("it has no foreign key yet");
+    }
+    kv.put(on(own, "a")).await.expect("is put");
+    let mut direct = server.kv().await;
+    direct.put(on(shared, "app")).await.expect("is put");
+    direct.put(on(foreign, "other")).await.expect("is put");
+
+    is_beyond(leases.lease_revoke(pb::LeaseRevokeRequest { id: foreign }).await, "leases");
+    is_beyond(leases.lease_revoke(pb::LeaseRevokeRequest { id: shared }).await, "leases");
+    is_beyond(kv.put(on(foreign, "b")).await, "leases");
+    let around = |request| {
+        let failure = vec![pb::RequestOp { request: Some(request) }];
+        pb::TxnRequest { failure, ..Default::default() }
+    };
+    let nested = around(Request::RequestTxn(around(Request::RequestPut(on(foreign, "b")))));
+    is_beyond(kv.txn(nested).await, "leases");
+    let mut locks = lpb::LockClient::new(channel.clone());
+    let lock = |lease| lpb::LockRequest { name: "door".into(), lease };
+    is_beyond(locks.lock(lock(foreign)).await, "leases");
+    assert_eq!(locks.lock(lock(own)).await.expect("is free").into_inner().key, "door/2");
+    let mut elections = epb::ElectionClient::new(channel);
+    let campaign = |lease| epb::CampaignRequest { name: "post".into(), lease, value: "me".into() };
+    is_beyond(elections.campaign(campaign(foreign)).await, "leases");
+    let leader = elections.campaign(campaign(own)).await.expect("is alone").into_inner().leader;
+    let proclaim = |leader| epb::ProclaimRequest { leader, value: "still me".into() };
+    let moved = leader.clone().map(|leader| epb::LeaderKey { lease: foreign, ..leader });
+    is_beyond(elections.proclaim(proclaim(moved)).await, "leases");
+    elections.proclaim(proclaim(leader)).await.expect("it leads");
+    for args in [&["lease", "keep-alive", "--once"][..], &["lease", "timetolive"]] {
+        let well = ["1", "2", "3", "4"].map(|id| ctl(&proxy, &[args, &[id]].concat()).1);
+        assert_eq!(well, [true, true, true, false], "{args:?}");
+    }
+    let listed = leases.lease_leases(pb::LeaseLeasesRequest {}).await.expect("is listed");
+    let listed: BTreeSet<i64> = listed.into_inner().leases.iter().map(|lease| lease.id).collect();
+    assert_eq!(listed, BTreeSet::from([empty, own, shared]));
+    for id in [empty, own] {
+        leases.lease_revoke(pb::LeaseRevokeRequest { id }).await.expect("it has no foreign key");
+    }
+    let again = leases.lease_revoke(pb::LeaseRevokeRequest { id: own }).await;
+    refused(again, Code::NotFound, "etcdserver: requested lease not found");
+
+    let flags = ["--namespace=app/", "--namespace-allow=leases"];
+    let open = started("proxy-leases-open", &server, &flags).await;
+    assert_eq!(rig::ctl(&server, &["get", "other"]), "other\n1\n");
+    assert!(ctl(&open, &["lease", "revoke", "4"]).1);
 }
 
 #[tokio::test]
@@ -237,22 +350,103 @@ async fn watches_and_renewals_go_on_after_their_token_has_become_invalid() {
 
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
-async fn a_member_checks_the_permission_for_each_new_watch_at_the_proxy() {
+async fn clients_without_a_login_lose_their_access_when_authentication_begins() {
     let server = Server::start("proxy-decides", &["--bcrypt-cost=4"]).await;
     let proxy = started("proxy-decides-front", &server, &[]).await;
-    let channel = client::channel(&proxy.cluster.layout.client_url(0)).await.expect("it listens");
-    let (mut old, _) = Watching::open(channel.clone(), watch("a", 0)).await;
-    // The event shows that the proxy's own watch exists.
-    server.kv().await.put(put("a", "1")).await.expect("is put");
-    assert_eq!(old.events(1).await, ["r2 put a=1"]);
     rig::ctl(&server, &["user", "add", "root:pw"]);
-    rig::ctl(&server, &["auth", "enable"]);
-    let (_, refusal) = Watching::open(channel, watch("a", 0)).await;
+    rig::ctl(&server, &["user", "grant-role", "root", "root"]);
+    let channel = client::channel(&proxy.cluster.layout.client_url(0)).await.expect("it listens");
+    let (mut old, _) = Watching::open(channel.clone(), watch("a/1", 0)).await;
+    // This call has no watch left, so no member can end it.
+    let (mut idle, _) = Watching::open(channel.clone(), watch("b", 0)).await;
+    idle.ask(RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id: 0 })).await;
+    assert!(idle.responses.message().await.expect("no error").is_some_and(|it| it.canceled));
+    // The event shows that the proxy's own watch exists.
+    server.kv().await.put(put("a/1", "1")).await.expect("is put");
+    assert_eq!(old.events(1).await, ["r2 put a/1=1"]);
+    let mut elections = epb::ElectionClient::new(channel.clone());
+    let observed = elections.observe(epb::LeaderRequest { name: "a".into() }).await;
+    let mut observed = observed.expect("it opens").into_inner();
+    observed.message().await.expect("it has a leader");
+    let mut kv = KvClient::new(channel.clone());
+    let cached = pb::RangeRequest { serializable: true, ..get("a/1") };
+    kv.range(cached.clone()).await.expect("is read");
+
+    let enabled =
+        AuthClient::new(server.channel().await).auth_enable(pb::AuthEnableRequest {}).await;
+    enabled.expect("there is a root");
+    refused(kv.range(cached).await, Code::InvalidArgument, "etcdserver: user name is empty");
+    let (_, refusal) = Watching::open(channel, watch("a/1", 0)).await;
     let reason = "rpc error: code = InvalidArgument desc = etcdserver: user name is empty";
     assert_eq!((refusal.canceled, &refusal.cancel_reason[..]), (true, reason));
-    rig::ctl(&server, &["put", "a", "2", "--user=root:pw"]);
-    assert_eq!(old.events(1).await, ["r3 put a=2"], "as at a member, an open watch goes on");
+    rig::ctl(&server, &["put", "a/1", "2", "--user=root:pw"]);
+    idle.ask(RequestUnion::CreateRequest(watch("b", 0))).await;
+    for mut watching in [idle, old] {
+        let end = timeout(PATIENCE, watching.responses.message()).await.expect("in time");
+        assert_eq!(end.map_err(|status| status.code()), Err(Code::Unavailable));
+    }
+    let end = timeout(PATIENCE, observed.message()).await.expect("in time");
+    assert_eq!(end.map_err(|status| status.code()), Err(Code::Unavailable));
     has_all(&http_get(proxy.cluster.layout.ports[0].0, "/health"), &["200 OK"]);
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
+async fn a_lost_permission_ends_exactly_the_watches_that_needed_it() {
+    let server = Server::start("proxy-lost", &["--bcrypt-cost=4"]).await;
+    let root = |line: &str| {
+        rig::ctl(&server, &line.split(' ').chain(["--user=root:pw"]).collect::<Vec<_>>())
+    };
+    root("user add root:pw");
+    root("auth enable");
+    let relay = Relay::to(server.layout.ports[0].0).await;
+    let mut proxy = Proxy::prepare("proxy-lost-front");
+    proxy.start("grpc-proxy", &["--endpoints", &relay.address], None);
+    proxy.cluster.says(0, "started gRPC proxy").await;
+    // The watches 1 and 2 of a user share a watch of the proxy. All users watch the same keys.
+    let watching = async |user: &str| {
+        root(&format!("user add {user}:pw"));
+        root(&format!("role add {user}"));
+        root(&format!("user grant-role {user} {user}"));
+        root(&format!("role grant-permission {user} read a"));
+        root(&format!("role grant-permission {user} read b"));
+        let flags = [format!("--endpoints={}", proxy.address()), format!("--user={user}:pw")];
+        let client = from_flags::client(flags.map(String::into_bytes).to_vec()).await;
+        let mut watches = Watches::new(&client.expect("they fit"));
+        assert_eq!(["a", "a", "b"].map(|key| watches.add(watch(key, 0))), [1, 2, 3]);
+        watches.created().await.expect("they are permitted");
+        watches
+    };
+    let (mut ann, mut bob) = (watching("ann").await, watching("bob").await);
+    let next = async |watches: &mut Watches| {
+        let message = timeout(PATIENCE, watches.next()).await.expect("in time");
+        (message.id, message.answer.events.len(), message.end)
+    };
+    let denied = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
+    let (event, ended) = (|id| (id, 1, None), |id| (id, 0, Some(denied.to_owned())));
+    root("put a 1");
+    for watches in [&mut ann, &mut bob] {
+        assert_eq!([next(watches).await, next(watches).await], [event(1), event(2)]);
+    }
+    root("role revoke-permission ann a");
+    root("put a 2");
+    assert_eq!([next(&mut ann).await, next(&mut ann).await], [ended(1), ended(2)]);
+    assert_eq!([next(&mut bob).await, next(&mut bob).await], [event(1), event(2)]);
+
+    // The proxy learns of this loss only when it resumes its watch.
+    proxy.cluster.signal(0, Signal::STOP).expect("it runs");
+    relay.cut();
+    let start = Instant::now();
+    while !http_get(server.layout.ports[0].0, "/metrics").contains("mvcc_watcher_total 0\n") {
+        assert!(start.elapsed() < PATIENCE, "the member still has a watcher");
+        sleep(Duration::from_millis(5)).await;
+    }
+    root("role revoke-permission bob a");
+    root("put a 3");
+    proxy.cluster.signal(0, Signal::CONT).expect("it is stopped");
+    assert_eq!([next(&mut bob).await, next(&mut bob).await], [ended(1), ended(2)]);
+    root("put b 1");
+    assert_eq!([next(&mut ann).await, next(&mut bob).await], [event(3), event(3)]);
 }
 
 #[tokio::test]

@@ -1,19 +1,19 @@
-//! Asks a member whether a client may open a watch.
+//! Asks a member whether a client may open a watch, or get a cached read.
 //!
-//! The proxy sends a transaction with the client's token, whose unused branch reads the watched
-//! range. A member checks the permissions of both branches, and runs only the empty one. So the
-//! check costs the same for a range of any size. The answer is linearizable, and has the revision
+//! The proxy sends a transaction with the client's token, whose unused branch reads the range. A
+//! member checks the permissions of both branches, and runs only the empty one. So the check costs
+//! the same for a range of any size. For a watch the answer is linearizable, and has the revision
 //! after which a watch of new events starts.
 //!
 //! Law: a member decides on each new watch, even if an equal watch is open.
 //!
-//! Worked example: a client without a login watches `secret/`. An operator enables authentication. That
-//! watch goes on, as it would at a member. A second client without a login is refused.
+//! Worked example: a client without a login has read `secret`, and the answer is cached. An operator
+//! enables authentication at a member. The client's next read is refused.
 
 use bytes::Bytes;
 use holdfast_client::watches::{COMPACTED, NO_LEADER};
 use holdfast_core::api::rejection::Rejection;
-use holdfast_net::call::{self, Method};
+use holdfast_net::call::{self, Call, Method};
 use holdfast_net::proto::etcdserverpb as pb;
 use prost::Message;
 use tokio::time::{Instant, sleep};
@@ -50,6 +50,16 @@ impl Proxy {
         }
     }
 
+    /// Checks the permission for a serializable read. Like that read, the check needs no leader.
+    pub(super) async fn check_read(
+        &self,
+        call: &Call,
+        ask: &pb::RangeRequest,
+    ) -> Result<(), Status> {
+        let question = self.space.request(Method::Txn, in_unused_branch(ask.clone()))?;
+        self.upstream.ask(Method::Txn, &metadata(&call.metadata)?, question).await.map(drop)
+    }
+
     /// Asks one member after the other, until one decides.
     async fn check_permission(
         &self,
@@ -57,9 +67,7 @@ impl Proxy {
         range: pb::RangeRequest,
     ) -> Result<(), Status> {
         let whole = pb::RangeRequest { count_only: true, ..range.clone() }.encode_to_vec();
-        let unused = pb::RequestOp { request: Some(pb::request_op::Request::RequestRange(range)) };
-        let txn = pb::TxnRequest { failure: vec![unused], ..Default::default() }.encode_to_vec();
-        let (mut method, mut question) = (Method::Txn, Bytes::from(txn));
+        let (mut method, mut question) = (Method::Txn, in_unused_branch(range));
         self.upstream.check(&question)?;
         let metadata = metadata(&call::Metadata { require_leader: true, ..given.clone() })?;
         let (began, known) = (Instant::now(), self.watching.header().revision);
@@ -90,6 +98,11 @@ impl Proxy {
             }
         }
     }
+}
+
+fn in_unused_branch(range: pb::RangeRequest) -> Bytes {
+    let unused = pb::RequestOp { request: Some(pb::request_op::Request::RequestRange(range)) };
+    pb::TxnRequest { failure: vec![unused], ..Default::default() }.encode_to_vec().into()
 }
 
 /// Whether a member has refused the caller: for a missing permission, a bad token, or a missing login.

@@ -9,7 +9,7 @@
 //!
 //! Laws:
 //!  1. If a client cancels its call, the call to the member is cancelled, too.
-//!  2. A client's token is sent with each of its calls. The proxy itself checks no permissions.
+//!  2. A client's token is sent with each of its calls. The proxy itself knows no users.
 //!  3. The queues of messages to and from a client are bounded.
 //!
 //! Worked example: a put arrives. Its task sends the same bytes to a member, and returns the bytes
@@ -33,8 +33,9 @@ use tonic::codegen::tokio_stream;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, Status};
 
+use super::confinement::Confinement;
 use super::members::Members;
-use super::reads::{Reads, Span, written_by};
+use super::reads::{Question, Reads, Span, written_by};
 use super::renewals::{Lease, Renewals};
 use super::space::Space;
 use super::upstream::Upstream;
@@ -51,6 +52,7 @@ pub struct Proxy {
     pub streams: Rc<Streams>,
     pub upstream: Rc<Upstream>,
     pub space: Space,
+    pub confinement: Confinement,
     /// Answers to serializable reads, which can be reused.
     pub reads: RefCell<Reads>,
     /// The watches of clients, which share the proxy's own watches.
@@ -61,6 +63,8 @@ pub struct Proxy {
     pub members: Option<Rc<Members>>,
     /// `--experimental-serializable-ordering`
     pub is_ordered: bool,
+    /// `--cache-permissions`
+    pub caches_permissions: bool,
     calls: RefCell<HashMap<StreamId, Open>>,
 }
 
@@ -110,11 +114,13 @@ impl Proxy {
             streams,
             upstream,
             space,
+            confinement: Confinement::default(),
             reads: RefCell::default(),
             watching: Watching::default(),
             renewals: Rc::default(),
             members: None,
             is_ordered: false,
+            caches_permissions: false,
             calls: RefCell::default(),
         }
     }
@@ -187,6 +193,7 @@ impl Proxy {
     }
 
     async fn serve(self: Rc<Proxy>, call: Call, mut line: CallInput) -> Ended {
+        self.confine(&call).await?;
         match call.method {
             Method::Watch => self.watch(&call, &mut line).await.map(|()| None),
             Method::LeaseKeepAlive => self.keep_alive(&call, &mut line).await.map(|()| None),
@@ -205,6 +212,9 @@ impl Proxy {
                 let answer = self.pass(call, call.message.clone()).await;
                 self.reads.borrow_mut().clear(Instant::now());
                 answer
+            }
+            (Method::LeaseLeases, _) if self.confinement.hides_leases() => {
+                self.list_leases(&call.metadata).await
             }
             (Method::MemberList, Some(members)) => {
                 Ok(members.list(self.watching.header()).encode_to_vec().into())
@@ -228,7 +238,7 @@ impl Proxy {
             (call.metadata.token.clone(), Bytes::copy_from_slice(&call.message))
         });
         if let Some(question) = &question
-            && let Some(answer) = self.reads.borrow_mut().find(Instant::now(), question)
+            && let Some(answer) = self.cached(call, &ask, question).await
         {
             return Ok(answer);
         }
@@ -252,6 +262,21 @@ impl Proxy {
             self.reads.borrow_mut().keep(sent, question, span, read);
         }
         Ok(answer)
+    }
+
+    /// The cached answer to a read, if the client still has the permission for it.
+    async fn cached(
+        &self,
+        call: &Call,
+        ask: &pb::RangeRequest,
+        question: &Question,
+    ) -> Option<Bytes> {
+        let is_cached = self.reads.borrow().has(Instant::now(), question);
+        // After any failure the read itself goes to a member, which gives the right error.
+        if is_cached && !self.caches_permissions && self.check_read(call, ask).await.is_err() {
+            self.reads.borrow_mut().remove(question);
+        }
+        self.reads.borrow_mut().find(Instant::now(), question)
     }
 
     async fn write(&self, call: &Call) -> Result<Bytes, Status> {
@@ -330,6 +355,7 @@ impl Proxy {
         given: call::Metadata,
         ask: pb::LeaseKeepAliveRequest,
     ) -> Result<pb::LeaseKeepAliveResponse, Status> {
+        self.check_lease(&given, ask.id).await?;
         let (method, metadata) = (Method::LeaseKeepAlive, metadata(&given)?);
         let mut attempt = 1;
         loop {

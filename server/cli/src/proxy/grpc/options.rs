@@ -1,6 +1,7 @@
 //! Reads and checks the flags of `holdfast grpc-proxy start`.
 //!
-//! Law: a flag that has no effect here is accepted with a warning that gives the reason.
+//! Law: a flag that has no effect here is accepted with a warning that gives the reason. If it
+//! would limit who may connect, it is refused instead.
 //!
 //! Worked example: `--cert-file` and `--key-file` are for connections with clients. `--cert`,
 //! `--key` and `--cacert` are for connections to members.
@@ -12,12 +13,13 @@ use std::time::Duration;
 use holdfast_client::options::{RECEIVE_MAX, SEND_MAX, pings};
 use holdfast_net::grpc::{Http2Options, KeepaliveOptions};
 use holdfast_net::runtime::address::resolvable;
-use holdfast_settings::config::MemberUrl;
+use holdfast_settings::config::{MemberUrl, check_enforceable};
 use holdfast_tls::files::certificates;
 use holdfast_tls::names::{Allowed, Names};
 use holdfast_tls::suites::Protocol;
 use holdfast_tls::{Credentials, KeyFiles, Side, TlsOptions};
 
+use super::confinement::Confinement;
 use super::upstream;
 use crate::ctl::client::Client;
 use crate::ctl::flags::{Flag, Flags, Kind};
@@ -53,6 +55,16 @@ pub const FLAGS: &[Flag] = &[
     Flag::text("resolver-prefix", "", "Prefix below which proxies register; all of them are told."),
     number("resolver-ttl", "0", "Seconds that a registration outlives its proxy."),
     Flag::text("namespace", "", "Prefix of all keys, which clients do not see."),
+    list(
+        "namespace-allow",
+        "",
+        "Calls that may reach beyond --namespace: compaction, leases, maintenance, members, \
+         snapshots, users.",
+    ),
+    Flag::switch(
+        "cache-permissions",
+        "Serve cached reads without asking a member, up to a second after a permission has ended.",
+    ),
     number("max-send-bytes", "1572864", "Largest request that is sent to a member."),
     number("max-recv-bytes", "2147483647", "Largest answer that is taken from a member."),
     number("max-concurrent-streams", "4294967295", "Most open calls of a client's connection."),
@@ -118,6 +130,10 @@ pub struct Options {
     /// `--resolver-prefix` and `--resolver-ttl`
     pub resolver: Option<(String, i64)>,
     pub namespace: Vec<u8>,
+    /// `--namespace-allow`
+    pub confinement: Confinement,
+    /// `--cache-permissions`
+    pub caches_permissions: bool,
     /// `--endpoints-auto-sync-interval`
     pub sync_interval: Option<Duration>,
     /// `--experimental-serializable-ordering`
@@ -181,6 +197,8 @@ impl Options {
             advertised,
             resolver,
             namespace: flags.bytes("namespace").to_vec(),
+            confinement: Confinement::new(flags.bytes("namespace"), flags.list("namespace-allow"))?,
+            caches_permissions: flags.switch("cache-permissions"),
             sync_interval: span("endpoints-auto-sync-interval"),
             is_ordered: flags.switch("experimental-serializable-ordering"),
             connections: connections(flags)?,
@@ -274,20 +292,19 @@ fn tls(flags: &Flags, warnings: &mut Vec<String>) -> Result<Option<TlsOptions>, 
     let validity_years = u64::try_from(years).ok().filter(|years| *years > 0 || !auto);
     let validity_years =
         validity_years.ok_or("selfSignedCertValidity is invalid,it should be greater than 0")?;
-    let trusted_ca = path("trusted-ca-file");
     if own.is_none() && !auto {
-        return match trusted_ca {
-            None => Ok(None),
-            Some(_) => Err("--trusted-ca-file needs --cert-file and --key-file".to_owned()),
-        };
+        let check =
+            ["trusted-ca-file", "client-crl-file"].into_iter().find(|it| path(it).is_some());
+        return check
+            .map_or(Ok(None), |it| Err(format!("--{it} needs --cert-file and --key-file")));
     }
     let (oldest, newest) = (flags.text("tls-min-version"), flags.text("tls-max-version"));
     let suites = flags.list("listen-cipher-suites").join(",");
-    Ok(Some(TlsOptions {
+    let options = TlsOptions {
         side: Side::Clients,
         own,
         outgoing: None,
-        trusted_ca,
+        trusted_ca: path("trusted-ca-file"),
         revoked: path("client-crl-file"),
         // The proxy does not take common names as user names.
         cert_auth: false,
@@ -296,7 +313,9 @@ fn tls(flags: &Flags, warnings: &mut Vec<String>) -> Result<Option<TlsOptions>, 
         auto,
         validity_years,
         protocol: Protocol::parse(oldest, newest, &suites, warnings)?,
-    }))
+    };
+    check_enforceable(&options)?;
+    Ok(Some(options))
 }
 
 fn connections(flags: &Flags) -> Result<Http2Options, String> {
@@ -350,8 +369,13 @@ mod tests {
                 &["--resolver-prefix=/p", "--resolver-ttl=5", "--advertise-client-url="],
                 "invalid advertise-client-url",
             ),
+            (&["--namespace-allow=users"], "needs --namespace"),
+            (&["--namespace=a", "--namespace-allow=all"], "has \"all\": choose from compaction,"),
             (&["--cert-file=c"], "both --cert-file and --key-file"),
             (&["--trusted-ca-file=c"], "needs --cert-file"),
+            (&["--client-crl-file=l"], "needs --cert-file"),
+            (&["--auto-tls", "--trusted-ca-file=c"], "admits every client"),
+            (&["--cert-file=c", "--key-file=k", "--client-crl-file=l"], "set --trusted-ca-file"),
             (&["--auto-tls", "--self-signed-cert-validity=0"], "greater than 0"),
             (&["--metrics-addr=https://127.0.0.1:1"], "give --cert-file"),
             (&["--metrics-addr=127.0.0.1:1"], "URL scheme must be"),

@@ -1,16 +1,16 @@
 //! Caches the answers to serializable ranges for a second.
 //!
 //! Laws:
-//!  1. An answer is reused for at most [`AGE_MAX`] after its request was sent. So the keys and
-//!     permissions that a serializable read sees are at most that much older.
+//!  1. An answer is reused for at most [`AGE_MAX`] after its request was sent. So the keys that a
+//!     serializable read sees are at most that much older.
 //!  2. A write through this proxy removes the answers for ranges that it changes. Any other call that can
 //!     change keys or permissions removes all answers.
-//!  3. Only callers with the same token share answers, because permissions were checked for that
-//!     token.
+//!  3. Only callers with the same token share answers. A member checks the permission again for each
+//!     of them ([`super::admission`]), except with `--cache-permissions`.
 //!  4. The number and the size of the answers are limited.
 //!
-//! Worked example: 1,000 clients make a serializable read of `config` every second. The members get
-//! one read per second.
+//! Worked example: 1,000 clients make a serializable read of `config` every second. The members send
+//! the value once per second.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
@@ -80,10 +80,13 @@ impl Reads {
         self.kept.len()
     }
 
-    /// The cached answer, if it can be reused.
+    pub fn has(&self, now: Instant, question: &Question) -> bool {
+        self.usable(now, question).is_some()
+    }
+
+    /// The cached answer, if it can be reused. This counts as a hit or a miss.
     pub fn find(&mut self, now: Instant, question: &Question) -> Option<Bytes> {
-        let found = self.kept.get(question).filter(|kept| now < kept.until);
-        let found = found.map(|kept| kept.answer.clone());
+        let found = self.usable(now, question).map(|kept| kept.answer.clone());
         match found {
             Some(_) => self.hits += 1,
             None => self.misses += 1,
@@ -131,10 +134,14 @@ impl Reads {
 
     /// Removes an answer, but leaves its key in `order`. If the same key is cached again, the stale
     /// entry in `order` can evict the new answer a little early.
-    fn remove(&mut self, question: &Question) {
+    pub fn remove(&mut self, question: &Question) {
         if let Some(kept) = self.kept.remove(question) {
             self.bytes -= kept.answer.len() + question.1.len();
         }
+    }
+
+    fn usable(&self, now: Instant, question: &Question) -> Option<&Kept> {
+        self.kept.get(question).filter(|kept| now < kept.until)
     }
 }
 

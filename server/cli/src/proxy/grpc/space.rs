@@ -3,8 +3,8 @@
 //! The prefix is added to the keys of requests, and removed from those of answers. This includes
 //! the names of locks and elections, which are keys, too. etcd's proxy does not change these names.
 //!
-//! [`super::watches`] works with keys without the prefix. Law: a range never reaches beyond the
-//! prefix.
+//! [`super::watches`] works with keys without the prefix. [`super::confinement`] decides which calls
+//! are served at all. Law: a range never reaches beyond the prefix.
 //!
 //! Worked example: with the prefix `app/`, a range from `a` to the end of all keys becomes one from
 //! `app/a` to `app0`.
@@ -37,6 +37,11 @@ impl Space {
     /// Whether there is no prefix.
     pub fn is_everything(&self) -> bool {
         self.prefix.is_empty()
+    }
+
+    /// Whether a key, as members know it, is in the namespace.
+    pub fn contains(&self, key: &[u8]) -> bool {
+        key.starts_with(&self.prefix)
     }
 
     /// Converts a client's request for the members.
@@ -91,7 +96,7 @@ impl Space {
             Method::Txn => edit(&message, |answer| self.done(answer)),
             Method::LeaseTimeToLive => {
                 edit(&message, |answer: &mut pb::LeaseTimeToLiveResponse| {
-                    answer.keys.retain(|key| key.starts_with(&self.prefix));
+                    answer.keys.retain(|key| self.contains(key));
                     answer.keys.iter_mut().for_each(|key| self.strip(key));
                     Ok(())
                 })
@@ -150,7 +155,7 @@ impl Space {
     }
 
     fn strip(&self, key: &mut Bytes) {
-        if key.starts_with(&self.prefix) {
+        if self.contains(key) {
             *key = key.slice(self.prefix.len()..);
         }
     }

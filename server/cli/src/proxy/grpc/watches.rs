@@ -20,9 +20,11 @@
 //!  4. A source without watches is closed.
 //!  5. A compaction ends only those watches of a source that lack events from before the compacted
 //!     revision.
-//!  6. If a member refuses the token of a source, the calls of its watches end. A member checks a token
-//!     only when it creates a watch, so these clients do not expect a refusal. They log in again, and
+//!  6. If a member refuses the token of a source, or demands one, the calls of its watches end. These
+//!     watches were created before, so their clients do not expect a refusal. They log in again, and
 //!     continue in a new call.
+//!  7. The watches of a source have one token, and so one user. If a member cancels the source because
+//!     that user has lost the permission, exactly these watches end.
 //!
 //! Worked example: 100 clients watch the prefix `a` and share one source. A client comes back after
 //! a pause and wants the events since revision 70, while the source is at 90. It gets a source of
@@ -216,6 +218,11 @@ impl Watches {
         self.clients.entry(stream).or_default().asked = Some(seen);
         self.ask_again(stream);
         self.answer_progress(stream);
+    }
+
+    /// Whether a member has ever permitted a watch of this call.
+    pub fn has_admitted(&self, stream: StreamId) -> bool {
+        self.clients.contains_key(&stream)
     }
 
     pub fn awaits_progress(&self, stream: StreamId) -> bool {

@@ -7,8 +7,8 @@
 //!  2. If there is no leader for longer than an election takes, the watch calls of clients that
 //!     require a leader end. Other clients wait.
 //!  3. If the call of a source ends with a permanent error, the calls of its watches end with it.
-//!  4. A call whose token has become invalid ends with the code Unavailable. etcd's client takes
-//!     the code Unauthenticated as the end of its watches.
+//!  4. A call ends with the code Unavailable if its token has become invalid, or if it has none and
+//!     authentication was enabled. etcd's client takes any refusal as the end of its watches.
 //!
 //! Worked example: a member with 40 sources is killed. Each source continues at another member, and
 //! no client notices.
@@ -20,7 +20,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_client::client::Queue;
+use holdfast_client::client::{Queue, has_login_ended};
 use holdfast_client::link::Fault;
 use holdfast_client::watches::NO_LEADER;
 use holdfast_net::call::{self, Call, Method, Reply, StreamId};
@@ -50,9 +50,9 @@ pub(super) const ASK_EVERY: Duration = Duration::from_secs(1);
 /// The most requests to a member that can wait to be sent.
 const ASKS_MAX: usize = 16;
 
-/// The message of a call that ends because its token has become invalid (law 4).
+/// The message of a call that ends by law 4.
 const LOGGED_OUT: &str =
-    "the members no longer accept the token of this call: log in again, and continue the watches";
+    "this call has no token that the members accept: log in again, and continue the watches";
 
 /// The watches of clients, and the proxy's running watches at members.
 #[derive(Default)]
@@ -141,7 +141,12 @@ impl Proxy {
         let (stream, watches) = (call.stream, &self.watching.watches);
         match request.request_union {
             Some(RequestUnion::CreateRequest(ask)) => {
+                let needed_no_login =
+                    call.metadata.token.is_none() && watches.borrow().has_admitted(stream);
                 match self.reason_to_refuse(&call.metadata, ask.clone()).await? {
+                    Some(reason) if needed_no_login && has_login_ended(&reason) => {
+                        return Err(Status::unavailable(LOGGED_OUT));
+                    }
                     Some(reason) => watches.borrow_mut().refuse(stream, &reason),
                     None => watches.borrow_mut().create(stream, call.metadata.token.clone(), ask),
                 }
