@@ -2,8 +2,9 @@
 //! and by calls to the member.
 //!
 //! Clients repeat a few watches, renewals and serializable reads, because the proxy shares only
-//! identical requests. Watches stay open during the changes. Their messages are collected after
-//! each step, so that no later step overtakes them.
+//! identical requests. The messages of watches are collected after each step, so that no later step
+//! overtakes them. Watches are closed before a call that can end their permission, because only etcd
+//! lets them go on.
 
 use super::auth::{self, Users};
 use super::{Draw, kv, lease, txn};
@@ -15,6 +16,14 @@ const STREAMS: [&str; 4] = ["w1", "w2", "w3", "w4"];
 const RANGES: [&str; 3] =
     ["key:\"a\"", "key:\"\\000\",range_end:\"c\"", "key:\"b\",range_end:\"\\000\""];
 const LEASES: [i64; 2] = [1, 7];
+/// The calls that can take the permission of a watch away.
+const WITHDRAWALS: [&str; 5] = [
+    "Auth.AuthEnable",
+    "Auth.UserDelete",
+    "Auth.UserRevokeRole",
+    "Auth.RoleDelete",
+    "Auth.RoleRevokePermission",
+];
 
 #[derive(Debug)]
 pub struct Clients {
@@ -32,6 +41,15 @@ impl Clients {
     }
 
     pub fn steps(&mut self, draw: &mut Draw, users: &Users) -> Vec<Step> {
+        let steps = self.calls(draw, users);
+        if !steps.iter().filter_map(Step::method).any(|method| WITHDRAWALS.contains(&method)) {
+            return steps;
+        }
+        let closed = self.open.drain(..).map(|name| Act::Cancel(name.to_owned()).into());
+        [Act::Gather.into()].into_iter().chain(closed).chain(steps).collect()
+    }
+
+    fn calls(&mut self, draw: &mut Draw, users: &Users) -> Vec<Step> {
         self.count += 1;
         let mut steps = match draw.below(100) {
             _ if self.count % 200 == 40 => return auth::enable(),
