@@ -28,6 +28,8 @@ pub const RESOURCES: &[c_long] = &[
 pub const IO_URING: &[c_long] =
     &[libc::SYS_io_uring_setup, libc::SYS_io_uring_register, libc::SYS_io_uring_enter];
 
+pub const SYNCS: &[c_long] = &[libc::SYS_fdatasync];
+
 /// Runs `work` on a new thread under the filter. Threads and processes that it starts inherit the filter.
 pub fn under_filter<T: Send>(fatal: &[c_long], work: impl FnOnce() -> T + Send) -> io::Result<T> {
     let run = || install(fatal).map(|()| work());

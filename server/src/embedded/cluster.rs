@@ -103,7 +103,7 @@ impl Cluster {
         let mut cluster = Cluster { seats: Vec::new(), relay: RelayThread::start()?, folder };
         for (index, ports) in all_ports.into_iter().enumerate() {
             let data_dir = cluster.folder.path().join(name(index));
-            let config = template.clone().name(name(index)).data_dir(data_dir);
+            let config = template.clone().name(name(index)).data_dir_of_cluster(data_dir);
             let config = config.listen_clients(ports[0].address).listen_peers(ports[1].address);
             let relay_address = ports[2].address;
             let config = config.advertise_clients_by_default(relay_address);

@@ -51,7 +51,7 @@ const LOG_FILE_MIB_MAX: u64 = 1024;
 pub struct Config {
     settings: Box<Settings>,
     wal: WalOptions,
-    /// Whether the member makes a data directory, and removes it at its end.
+    /// Whether the data are removed at the end. Only such data go without syncs unasked.
     is_temporary: bool,
     demands_client_tls: bool,
     demands_peer_tls: bool,
@@ -105,11 +105,10 @@ impl Config {
     }
 
     /// A member for tests. Its data is in a temporary folder, which is removed when the member
-    /// ends. It never syncs the disk. Its election timeout is 200 ms.
+    /// ends. It does not sync that folder. Its election timeout is 200 ms.
     pub fn temporary() -> Config {
-        let mut config = Config::new("").unsafe_no_fsync().log_file_mib(1);
+        let mut config = Config::new("").log_file_mib(1);
         config.is_temporary = true;
-        config.wal.reserve_bytes = 0;
         config.settings.edge_threads = Some(0);
         let config = config.heartbeat_interval(Duration::from_millis(10));
         config.election_timeout(Duration::from_millis(200))
@@ -152,8 +151,17 @@ impl Config {
 
     /// The directory for the member's data. The member makes it if it is missing, and keeps it.
     /// A relative path starts at the directory that is current when the member starts.
+    ///
+    /// The member syncs this directory, also after [`Config::temporary`]. Only
+    /// [`Config::unsafe_no_fsync`] turns that off.
     pub fn data_dir(mut self, path: impl Into<PathBuf>) -> Config {
         (self.settings.data_dir, self.is_temporary) = (path.into(), false);
+        self
+    }
+
+    /// A directory that a cluster removes at its end. Temporary data stay temporary.
+    pub(super) fn data_dir_of_cluster(mut self, path: PathBuf) -> Config {
+        self.settings.data_dir = path;
         self
     }
 
@@ -292,7 +300,11 @@ impl Config {
         // then, the process that it replaces may hold the ports.
         let reserves = !owns_process || has_addresses.is_some();
         let ports = if reserves { ports::reserve(&mut settings)? } else { Vec::new() };
-        let folder = self.is_temporary.then(temporary_folder).transpose()?;
+        if self.is_temporary {
+            (settings.unsafe_no_fsync, self.wal.reserve_bytes) = (true, 0);
+        }
+        let needs_folder = self.is_temporary && settings.data_dir.as_os_str().is_empty();
+        let folder = needs_folder.then(temporary_folder).transpose()?;
         if let Some(folder) = &folder {
             settings.data_dir = folder.path().join("data");
         }

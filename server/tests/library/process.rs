@@ -4,13 +4,14 @@
 use std::fs;
 use std::net::TcpListener;
 use std::os::unix::net::UnixDatagram;
+use std::os::unix::process::ExitStatusExt;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use holdfast_jepsen::harness::seccomp::{IO_URING, RESOURCES, under_filter};
+use holdfast_jepsen::harness::seccomp::{IO_URING, RESOURCES, SYNCS, under_filter};
 use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_server::{Cluster, Config, Member, Tls};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 
 use crate::{FREE_PORT, Outcome, channel, flags};
 
@@ -61,6 +62,51 @@ fn a_member_survives_a_seccomp_filter_that_kills_for_optional_system_calls() -> 
         Err(error) => holdfast_storage::test_aids::skipped(format!("no seccomp filter: {error}")),
     }
     Ok(())
+}
+
+/// Each case runs in a process that dies at its first sync. Without io_uring, a sync is a system call.
+#[test]
+fn only_temporary_data_go_without_syncs_unasked() -> Outcome {
+    if let Ok(case) = std::env::var(ALONE) {
+        setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) }).expect("lower");
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        return runtime.expect("a runtime").block_on(write_in(&case));
+    }
+    for (case, syncs) in [
+        ("temporary", false),
+        ("kept", true),
+        ("unsafe, then kept", false),
+        ("kept, then unsafe", false),
+        ("temporary cluster", false),
+        ("cluster of kept", true),
+    ] {
+        let folder = tempfile::tempdir().expect("a folder");
+        let mut child = Command::new(std::env::current_exe().expect("it runs"));
+        child.args(["--exact", "process::only_temporary_data_go_without_syncs_unasked"]);
+        child.env(ALONE, case).env("TMPDIR", folder.path());
+        let Ok(output) = under_filter(&[SYNCS, IO_URING].concat(), || child.output()) else {
+            holdfast_storage::test_aids::skipped("no seccomp filter");
+            break;
+        };
+        let status = output.expect("it runs").status;
+        let has_synced = status.signal() == Some(Signal::SYS.as_raw());
+        assert_eq!((has_synced, status.success()), (syncs, !syncs), "{case}");
+    }
+    Ok(())
+}
+
+async fn write_in(case: &str) -> Outcome {
+    let (temporary, path) = (Config::temporary(), std::env::temp_dir().join("data"));
+    let config = match case {
+        "temporary" | "temporary cluster" => temporary,
+        "unsafe, then kept" => temporary.unsafe_no_fsync().data_dir(path),
+        "kept, then unsafe" => temporary.data_dir(path).unsafe_no_fsync(),
+        _ => temporary.data_dir(path),
+    };
+    match case.contains("cluster") {
+        true => Cluster::start_with(1, config).await?.client().put("a", "1").await.map(drop),
+        false => Member::start(config).await?.client().put("a", "1").await.map(drop),
+    }
 }
 
 async fn alone() -> Outcome {
