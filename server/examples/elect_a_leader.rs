@@ -36,8 +36,9 @@ async fn main() -> Result<(), Error> {
 async fn schedule(client: Client, name: &str) -> Result<(), Error> {
     let leadership = client.campaign(ELECTION, name, TTL).await?;
     tokio::select! {
-        done = run_jobs(&client, &leadership, name) => done?,
+        biased;
         () = leadership.lost() => return Err(Error::LockLost),
+        done = run_jobs(&client, &leadership, name) => done?,
     }
     leadership.resign().await
 }

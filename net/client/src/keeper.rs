@@ -1,15 +1,19 @@
 //! Keeps a lease alive as long as possible.
 //!
-//! Laws: 1. the lease is renewed after a third of the TTL that the server has granted, counted from
-//! when the last renewal was sent, because the server's count cannot begin earlier; 2. if a member
-//! does not answer soon, the next one is asked, while there is time; 3. only an answer of the
-//! server shows that the lease is gone; without an answer, its state is unknown.
+//! Laws:
+//!  1. The TTL counts from when the last successful renewal was sent, because the server's count
+//!     cannot begin earlier. The next renewal is due after a third of it at the latest.
+//!  2. If a member does not answer soon, the next one is asked, while there is time.
+//!  3. Only an answer of the server shows that the lease is gone. Without one, its state is unknown.
+//!  4. The holder of a lock or a session gives up before its lease can end, so that it has time to
+//!     stop its work.
 //!
 //! Worked example: a lease of 10 seconds is renewed every 3.3 seconds. Its member is killed. The
 //! next renewal goes to another member, and the lease always has at least 6 seconds left.
 
 use std::time::Duration;
 
+use holdfast_core::api::rejection::Rejection;
 use holdfast_net::proto::etcdserverpb as pb;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -27,8 +31,9 @@ pub struct Keeper {
     stream: Option<Stream>,
     /// When the next renewal is due.
     due: Instant,
-    /// The time until which the lease certainly exists.
+    /// The time until which the lease certainly exists, less the [notice](Keeper::notice).
     alive_until: Instant,
+    is_holding: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -36,7 +41,7 @@ pub enum Renewal {
     Done(pb::LeaseKeepAliveResponse),
     /// The lease has expired or was revoked.
     Gone,
-    /// No member has answered within the TTL, so the lease may be gone.
+    /// No member has answered in time, so the lease may be gone.
     Unknown,
 }
 
@@ -56,7 +61,48 @@ impl Keeper {
         let due = now + ttl.unwrap_or_default() / 3;
         let ttl = ttl.unwrap_or(TTL_ASSUMED);
         let client = client.patient();
-        Keeper { client, id, ttl, stream: None, due, alive_until: now + ttl }
+        Keeper { client, id, ttl, stream: None, due, alive_until: now + ttl, is_holding: false }
+    }
+
+    /// Keeps a new lease alive for somebody whose work must not outlast it. The request for the
+    /// lease was sent at `asked`.
+    ///
+    /// Such a lease is renewed often. An outage that begins just before a renewal may then last
+    /// nearly as long as the TTL.
+    pub async fn holding(
+        client: &Client,
+        id: i64,
+        ttl: Duration,
+        mut asked: Instant,
+    ) -> Result<Keeper, Failure> {
+        // After a slow grant, as during an election, much of the TTL may already have passed.
+        if asked.elapsed() > ttl / 3 {
+            asked = Instant::now();
+            if client.persist(|| renew_once(client, id)).await?.ttl <= 0 {
+                return Err(Status::not_found(Rejection::LeaseNotFound.text()).into());
+            }
+        }
+        let mut keeper = Keeper { is_holding: true, ..Keeper::new(client, id, None) };
+        keeper.count_from(asked, ttl);
+        Ok(keeper)
+    }
+
+    /// When the holder must begin to stop its work, unless another renewal succeeds. It means
+    /// nothing after [`Renewal::Gone`] or [`Renewal::Unknown`].
+    pub fn held_until(&self) -> Instant {
+        self.alive_until
+    }
+
+    /// The time between [`Keeper::held_until`] and the earliest end of the lease.
+    pub fn notice(&self) -> Duration {
+        if self.is_holding { (self.ttl / 4).min(NOTICE_MAX) } else { Duration::ZERO }
+    }
+
+    fn count_from(&mut self, asked: Instant, ttl: Duration) {
+        self.ttl = ttl.min(TTL_MAX);
+        let often = (self.ttl / 20).max(BETWEEN_RENEWALS_MIN);
+        self.due = asked + if self.is_holding { often.min(self.ttl / 3) } else { self.ttl / 3 };
+        self.alive_until = asked + self.ttl - self.notice();
     }
 
     /// Waits for the next renewal, or for the end of the lease. After [`Renewal::Unknown`], calling
@@ -69,9 +115,7 @@ impl Keeper {
             match timeout(patience, self.renew()).await {
                 Ok(Ok(answer)) if answer.ttl <= 0 => return Renewal::Gone,
                 Ok(Ok(answer)) => {
-                    self.ttl = Duration::from_secs(answer.ttl.unsigned_abs()).min(TTL_MAX);
-                    self.due = asked + self.ttl / 3;
-                    self.alive_until = asked + self.ttl;
+                    self.count_from(asked, Duration::from_secs(answer.ttl.unsigned_abs()));
                     return Renewal::Done(answer);
                 }
                 Ok(Err(_)) => {
@@ -138,6 +182,9 @@ const TTL_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 const PATIENCE_MIN: Duration = Duration::from_millis(500);
 const PATIENCE_MAX: Duration = Duration::from_secs(5);
 const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(100);
+const BETWEEN_RENEWALS_MIN: Duration = Duration::from_millis(500);
+/// A longer notice would shorten the outages that a holder survives.
+const NOTICE_MAX: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {

@@ -10,6 +10,8 @@
 //!
 //! Worked example: a client with the lease 70f3 waits for the lock `door` with the key `door/70f3`.
 
+use std::time::Duration;
+
 use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_net::proto::mvccpb::event::EventType;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -18,8 +20,10 @@ use pb::request_op::Request;
 use pb::response_op::Response;
 
 use crate::client::{Client, Failure};
-use crate::watches::Watches;
+use crate::watches::{NO_LEADER, Watches};
 use crate::{method, prefix_end};
+
+const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug)]
 pub struct Place {
@@ -100,22 +104,28 @@ impl Place {
             self.wait_for_end(before, revision).await?;
         }
         let own = self.read().await?;
-        match own.kvs.is_empty() {
-            true => Err(WaitError::Lost),
-            false => Ok(own.header.map_or(0, |header| header.revision)),
+        self.seen_at(&own).ok_or(WaitError::Lost)
+    }
+
+    /// Waits until the key of the place is deleted. A failed call is repeated, because the lease
+    /// can survive its cause.
+    pub async fn deleted(&self) {
+        loop {
+            if let Ok(own) = self.read().await {
+                let Some(revision) = self.seen_at(&own) else { return };
+                if self.wait_for_end(self.key.clone().into(), revision).await.is_ok() {
+                    continue;
+                }
+            }
+            tokio::time::sleep(BETWEEN_ATTEMPTS).await;
         }
     }
 
-    /// Waits until the key of the place is deleted.
-    ///
-    /// # Errors
-    /// A call or the watch has failed.
-    pub async fn deleted(&self) -> Result<(), WaitError> {
-        loop {
-            let own = self.read().await?;
-            let Some(kv) = own.kvs.into_iter().next() else { return Ok(()) };
-            self.wait_for_end(kv.key, own.header.map_or(0, |header| header.revision)).await?;
-        }
+    /// The revision of a read that has found this place. A key that was deleted and written again
+    /// is another place, at the end of the queue.
+    fn seen_at(&self, own: &pb::RangeResponse) -> Option<i64> {
+        let is_there = own.kvs.iter().any(|kv| kv.create_revision == self.revision);
+        is_there.then(|| own.header.map_or(0, |header| header.revision))
     }
 
     pub async fn read(&self) -> Result<pb::RangeResponse, Failure> {
@@ -136,6 +146,7 @@ impl Place {
         Ok(answer.kvs.into_iter().next().map(|kv| (kv.key, revision)))
     }
 
+    /// Waits until the key may be deleted. The caller must read it again.
     async fn wait_for_end(&self, key: bytes::Bytes, revision: i64) -> Result<(), WaitError> {
         let mut watches = Watches::new(&self.client);
         let start_revision = revision + 1;
@@ -148,8 +159,11 @@ impl Place {
             if is_hidden || events.any(|event| event.r#type == i32::from(EventType::Delete)) {
                 return Ok(());
             }
-            if let Some(reason) = told.end {
-                return Err(WaitError::Watch(reason));
+            match told.end {
+                // The lease decides how long an outage may last.
+                Some(reason) if reason == NO_LEADER => return Ok(()),
+                Some(reason) => return Err(WaitError::Watch(reason)),
+                None => {}
             }
         }
     }

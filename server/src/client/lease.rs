@@ -6,6 +6,10 @@
 //! Worked example: a service puts its address with the lease of a session. When the service drops
 //! the session, the key is deleted at once. When the service crashes, the key expires.
 
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::Poll;
 use std::time::Duration;
 
 use holdfast_client::keeper::{self, Keeper, Renewal};
@@ -15,7 +19,7 @@ use holdfast_core::id::LeaseId;
 use holdfast_net::proto::etcdserverpb as pb;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::Client;
 use crate::error::Error;
@@ -57,24 +61,25 @@ impl Client {
 
     /// Makes a lease as [`Client::grant`] does, and keeps it alive in a task.
     pub async fn session(&self, ttl: Duration) -> Result<Session, Error> {
-        let mut asked = Instant::now();
+        let asked = Instant::now();
         let lease = self.grant(ttl).await?;
-        // After a slow grant, as during an election, much of the TTL may already have passed.
-        if asked.elapsed() > lease.ttl / 3 {
-            asked = Instant::now();
-            self.renew(lease.id).await?;
-        }
-        let left = lease.ttl.saturating_sub(asked.elapsed());
-        let mut keeper = Keeper::new(&self.transport, lease.id.0, Some(left));
+        let keeper = Keeper::holding(&self.timed(), lease.id.0, lease.ttl, asked).await;
+        let mut keeper = keeper.map_err(Error::of_call)?;
         let ((kept, keeping), (_wanted, dropped)) = (mpsc::channel(1), oneshot::channel());
-        let client = self.clone();
+        let held_until = Arc::new(HeldUntil(Mutex::new(keeper.held_until())));
+        let (client, shared) = (self.clone(), held_until.clone());
+        let renewals = async move {
+            while matches!(keeper.next().await, Renewal::Done(_)) && shared.extend(&keeper) {}
+            drop(keeping);
+            // An earlier revocation would let the next holder begin while this one ends its work.
+            sleep(keeper.notice()).await;
+        };
         let task = tokio::spawn(async move {
             tokio::select! {
                 biased;
                 _ = dropped => {}
-                () = async { while let Renewal::Done(_) = keeper.next().await {} } => {}
+                () = renewals => {}
             }
-            drop(keeping);
             // If the revocation fails, the lease expires.
             drop(client.revoke(lease.id).await);
         });
@@ -82,6 +87,7 @@ impl Client {
             client: self.clone(),
             lease: lease.id,
             kept,
+            held_until,
             _wanted,
             task: task.abort_handle(),
         })
@@ -108,6 +114,7 @@ pub struct Session {
     /// Closes when the lease is lost, because the renewal task drops the receiver. tokio's `watch`
     /// would wake several waiters in a random order, which a simulation cannot repeat.
     kept: mpsc::Sender<()>,
+    held_until: Arc<HeldUntil>,
     /// The renewal task revokes the lease when this sender is dropped.
     _wanted: oneshot::Sender<()>,
     task: AbortHandle,
@@ -119,10 +126,17 @@ impl Session {
         self.lease
     }
 
-    /// Waits until the lease has ended, or may have ended because no member has confirmed a renewal
-    /// in time. The session does not renew the lease after that.
+    /// Waits until the lease has ended, or may soon end because no member has confirmed a renewal in
+    /// time. In that case you have one second to stop your work, or a quarter of the time to live if
+    /// that is less. The session does not renew the lease after that.
     pub async fn lost(&self) {
-        self.kept.closed().await;
+        // After a pause of the process, the caller may run before the renewal task does.
+        let mut closed = pin!(self.kept.closed());
+        poll_fn(|context| match self.held_until.has_passed() {
+            false => closed.as_mut().poll(context),
+            true => Poll::Ready(()),
+        })
+        .await;
     }
 
     /// Revokes the lease, and waits until its keys are deleted. A lease that has ended before is no
@@ -131,6 +145,26 @@ impl Session {
         let revoked = self.client.revoke(self.lease).await;
         self.task.abort();
         if revoked == Err(NOT_FOUND) { Ok(()) } else { revoked }
+    }
+}
+
+/// When a session counts as lost. Once that time has passed, no renewal moves it.
+#[derive(Debug)]
+struct HeldUntil(Mutex<Instant>);
+
+impl HeldUntil {
+    fn has_passed(&self) -> bool {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) <= Instant::now()
+    }
+
+    /// Returns false if the renewal has come too late.
+    fn extend(&self, keeper: &Keeper) -> bool {
+        let mut until = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_in_time = Instant::now() < *until;
+        if is_in_time {
+            *until = keeper.held_until();
+        }
+        is_in_time
     }
 }
 

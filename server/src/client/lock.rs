@@ -16,9 +16,6 @@ use super::lease::Session;
 use super::txn::{Compare, Relation};
 use crate::error::Error;
 
-/// The pause before a lock's key is watched again after a failure.
-const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(100);
-
 impl Client {
     /// Waits for the lock with this name. Waiters get it in the order in which they asked. Dropping
     /// the future ends the wait. If this process crashes, the lock is free again after `ttl`.
@@ -46,7 +43,8 @@ impl Client {
 /// A lock that this client holds. Dropping it releases the lock in the background. Call
 /// [`Lock::unlock`] before you stop the member, or the lock stays until its time to live has passed.
 ///
-/// A holder that pauses for longer than its time to live loses the lock before it can notice that. Guard
+/// Run your work in a `biased` `select!` behind [`Lock::lost`], which ends it before the lease can run
+/// out. A step that has begun can still take effect late, as after a pause of the process. So guard
 /// writes to the cluster with [`Lock::is_held`], and writes to other systems with [`Lock::fencing_token`].
 #[derive(Debug)]
 #[must_use = "dropping the lock releases it"]
@@ -95,16 +93,10 @@ impl Lock {
 
     /// Waits until the lock is lost, or may be lost: see [`Session::lost`].
     pub async fn lost(&self) {
-        let deleted = async {
-            // `deleted` fails while there is no leader. The session can survive that, so retry.
-            while self.place.deleted().await.is_err() {
-                tokio::time::sleep(BETWEEN_ATTEMPTS).await;
-            }
-        };
         tokio::select! {
             biased;
             () = self.session.lost() => {}
-            () = deleted => {}
+            () = self.place.deleted() => {}
         }
     }
 

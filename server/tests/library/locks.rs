@@ -1,5 +1,7 @@
 //! Locks and elections.
 
+use std::time::Duration;
+
 use holdfast_net::proto::v3lockpb;
 use holdfast_server::{Config, Error, Keys, Txn};
 use tokio::time::timeout;
@@ -46,6 +48,20 @@ async fn a_holder_and_a_waiter_notice_the_loss_of_their_keys() -> Outcome {
     assert_eq!((deleted?.count, waiter.err()), (2, Some(Error::LockLost)));
     lock.lost().await;
     Ok(())
+}
+
+#[tokio::test]
+async fn a_holder_that_has_stood_still_learns_of_the_loss_before_its_next_step() -> Outcome {
+    let (_member, client) = start(Config::temporary()).await?;
+    let ttl = Duration::from_secs(1);
+    let lock = client.lock("door", ttl).await?;
+    // This blocks the task that renews the lease, too.
+    std::thread::sleep(ttl);
+    tokio::select! {
+        biased;
+        () = lock.lost() => Ok(()),
+        () = async {} => panic!("the holder works without its lock"),
+    }
 }
 
 #[tokio::test]

@@ -36,11 +36,39 @@ fn only_the_victim_loses_an_answer_and_its_write_is_committed() {
 #[test]
 fn a_lock_holder_that_is_cut_off_gives_up_before_the_next_holder_begins() {
     calm(|cluster, victim| async move {
-        let lock = victim.client().lock("door", 5 * SECOND).await.unwrap();
-        tokio::spawn(victim.cut_off(Duration::MAX));
-        let lost = victim.spawn(async move { lock.lost().await });
-        let _next = cluster.client().lock("door", 5 * SECOND).await.unwrap();
-        assert!(lost.is_finished());
+        // After the first cut, the network returns while the holder ends its work.
+        for (name, lasts) in [("door", SECOND * 21 / 5), ("gate", Duration::MAX)] {
+            let lock = victim.client().lock(name, 5 * SECOND).await.unwrap();
+            tokio::spawn(victim.cut_off(lasts));
+            let ended = victim.spawn(async move {
+                lock.lost().await;
+                sleep(SECOND * 9 / 10).await;
+            });
+            let next = timeout(60 * SECOND, cluster.client().lock(name, 5 * SECOND)).await;
+            assert!(next.unwrap().is_ok() && ended.is_finished());
+        }
+    });
+}
+
+#[test]
+fn a_lock_and_its_queue_outlast_an_outage_within_the_ttl() {
+    calm(|cluster, victim| async move {
+        let (ttl, outage) = (20 * SECOND, 14 * SECOND);
+        let lock = victim.client().lock("door", ttl).await.unwrap();
+        let next = tokio::spawn(async move { cluster.client().lock("door", ttl).await });
+        let faults = async {
+            sleep(6 * SECOND).await;
+            cluster.restart_all(outage).await;
+            sleep(ttl).await;
+            tokio::join!(cluster.isolate_member(0, outage), cluster.isolate_member(1, outage));
+            sleep(ttl).await;
+        };
+        tokio::select! {
+            biased;
+            () = lock.lost() => panic!("the holder has given up"),
+            () = faults => lock.unlock().await.unwrap(),
+        }
+        next.await.unwrap().map(drop).unwrap();
     });
 }
 
