@@ -35,6 +35,7 @@ fn main() -> ExitCode {
         Program::Ctl(args) => std::process::exit(ctl::main(args, std::env::vars_os().collect())),
         Program::Util(args) => std::process::exit(etcdutl::main(&args)),
         Program::Proxy(proxy, args) => run_proxy(proxy, &args),
+        Program::LockGuard => ctl::commands::lock::guard::main(),
         Program::TestCluster(args) => test_cluster::main(args),
     }
 }

@@ -11,6 +11,7 @@ use std::path::Path;
 
 use holdfast_settings::config::nearest;
 
+use crate::ctl::commands::lock::guard;
 use crate::proxy::command::Proxy;
 use crate::{ctl, etcdutl};
 
@@ -24,6 +25,8 @@ pub enum Program {
     Util(Vec<OsString>),
     Proxy(Proxy, Vec<OsString>),
     TestCluster(Vec<OsString>),
+    /// The process that `ctl lock` puts between itself and its command.
+    LockGuard,
 }
 
 /// Selects the program by the name of the file that was called, and by the arguments.
@@ -45,6 +48,7 @@ pub fn chosen(called: &OsStr, args: &[OsString]) -> Program {
     match first.and_then(Proxy::of) {
         Some(proxy) => Program::Proxy(proxy, args[1..].to_vec()),
         None if first == Some("test-cluster") => Program::TestCluster(args[1..].to_vec()),
+        None if first == Some(guard::ARGUMENT) => Program::LockGuard,
         None => Program::Server,
     }
 }

@@ -134,23 +134,6 @@ fn a_watch_that_is_refused_ends_with_its_reason() {
 }
 
 #[test]
-#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
-fn a_command_whose_lock_is_lost_is_told_to_end() {
-    let cluster = Cluster::start("lost", 1);
-    // The script ends with its parent, even if this test fails.
-    let script = "trap 'echo told; exit 0' TERM; echo $ETCD_LOCK_KEY; \
-                  while kill -0 $PPID; do sleep 0.05; done";
-    let mut holder = cluster.start_ctl(0, &["lock", "--ttl=2", "door", "--", "sh", "-c", script]);
-    let key = holder.line();
-    let lease = key.rsplit('/').next().expect("a key ends with its lease");
-    assert_eq!(cluster.ctl(&["lease", "revoke", lease], "").code, 0);
-    assert_eq!(holder.line(), "told");
-    let ended = holder.end();
-    let said = "Error: session expired: the lock is lost, and the command gets SIGTERM\n";
-    assert_eq!((ended.code, ended.err.as_str()), (1, said));
-}
-
-#[test]
 fn the_error_for_an_oversized_message_names_the_size_and_the_limit() {
     let cluster = Cluster::start("sizes", 1);
     let large = vec![b'x'; 2_200_000];

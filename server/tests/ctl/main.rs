@@ -10,6 +10,7 @@ mod failover;
 mod forms;
 mod help;
 mod kubernetes;
+mod lock;
 mod members;
 mod mirror;
 mod pages;

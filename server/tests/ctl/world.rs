@@ -167,7 +167,12 @@ pub struct Running {
 
 impl Running {
     pub fn start(args: &[&str]) -> Running {
-        let mut child = command(&CLIENT, args).spawn().expect("the binary runs");
+        Running::of(&CLIENT, args)
+    }
+
+    /// Starts another program, which in turn starts the client.
+    pub fn of(program: &[&str], args: &[&str]) -> Running {
+        let mut child = command(program, args).spawn().expect("the binary runs");
         let out = BufReader::new(child.stdout.take().expect("it was asked for"));
         let (send, lines) = channel();
         std::thread::spawn(move || {

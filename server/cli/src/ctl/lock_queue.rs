@@ -43,6 +43,11 @@ impl Place {
         })
     }
 
+    /// Waits until the key of this place is deleted.
+    pub(crate) async fn deleted(&self) {
+        self.place.deleted().await;
+    }
+
     pub async fn read(&self) -> Result<pb::RangeResponse, Failure> {
         self.place.read().await
     }

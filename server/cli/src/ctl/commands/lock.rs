@@ -3,19 +3,23 @@
 //! They hold a lock or lead an election until a signal, the end of the given command, or the end of
 //! the lease.
 //!
-//! `lock_queue.rs` waits in line, and [`holdfast_client::keeper`] keeps the lease alive. Laws: 1.
-//! the lease is renewed all the time; if it ends, the wait ends with an error; 2. at the end, the
-//! lease is revoked, which gives up the lock or the leadership; 3. the end of a command that runs
-//! under a lock is always awaited, even after signals; 4. a command does not outlive its lock: when
-//! the server says that the lease is gone, the command gets SIGTERM, and the exit code is not 0; 5.
-//! a signal before the lock is held is an error, so that a script does not go on without the lock.
+//! `lock_queue.rs` waits in line, [`holdfast_client::keeper`] keeps the lease alive, and [`guard`]
+//! runs the command. Laws:
+//!  1. The lease is renewed all the time. If it may end, or the holder's key is deleted, the exit code
+//!     is not 0.
+//!  2. At the end, the lease is revoked, which gives up the lock or the leadership. A lost lease is
+//!     left to expire, because the caller learns of the loss only by the exit.
+//!  3. The end of a command that runs under a lock is always awaited, even after signals.
+//!  4. A signal before the lock is held is an error, so that a script does not go on without the lock.
 //!
 //! Worked example: `lock door ls` waits for the lock `door`, and runs `ls` with ETCD_LOCK_KEY and
 //! ETCD_LOCK_REV in its environment. Then it unlocks, and ends with the exit code of `ls`.
 
+mod family;
+pub mod guard;
+
 use std::future::Future;
 use std::pin::pin;
-use std::process::{Child, ExitStatus};
 use std::time::Duration;
 
 use holdfast_client::client::{DEADLINE, Failure};
@@ -26,17 +30,18 @@ use holdfast_client::watches::Watches;
 use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_net::proto::mvccpb::KeyValue;
 use holdfast_net::proto::mvccpb::event::EventType;
-use holdfast_net::runtime::aside::start_aside;
-use rustix::process::{Pid, WaitId, WaitIdOptions, kill_process, waitid};
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::ctl::client::Client;
 use crate::ctl::lock_queue::{Place, oldest};
 use crate::ctl::print::Answer;
-use crate::ctl::{Session, complain, exec};
+use crate::ctl::{Session, complain};
+use guard::Guard;
 
 const EXPIRED: &str = "session expired";
+const ELECT_EXPIRED: &str = "elect: session expired";
+const LOST: &str = "Error: session expired: the lock is lost, and the command gets SIGTERM\n";
 
 /// The default time to live of a lease in seconds, as in etcd. A key outlives its owner for this
 /// long.
@@ -61,12 +66,13 @@ pub async fn lock(mut session: Session) -> Result<(), Exit> {
     }
     let client = connected(&client).await?;
     let mut signals = Signals::listen()?;
-    let mut lease = Lease::grant(&client, if ttl > 0 { ttl } else { SESSION_TTL }).await?;
+    let ttl = if ttl > 0 { ttl } else { SESSION_TTL };
+    let mut lease = signals.cancel(Lease::grant(&client, ttl)).await?;
     let held = async {
         let first = first_in_line(&client, &name, lease.id, b"");
         let (place, revision) = lease.during(EXPIRED, signals.cancel(first)).await?;
         if command.is_empty() {
-            let shown = show_until_signal(&place, "lock lost on init", &mut signals);
+            let shown = show_until_signal(&place, ["lock lost on init", EXPIRED], &mut signals);
             return lease.during(EXPIRED, shown).await;
         }
         run(&command, &place, revision, &mut lease).await
@@ -90,14 +96,14 @@ pub async fn elect(mut session: Session) -> Result<(), Exit> {
             () = signals.next() => Ok(()),
         };
     };
-    let mut lease = Lease::grant(&client, SESSION_TTL).await?;
+    let mut lease = signals.cancel(Lease::grant(&client, SESSION_TTL)).await?;
     let id = lease.id;
     let led = async {
         let first = first_in_line(&client, &name, id, &value);
         let (place, _) = signals.cancel(first).await?;
-        show_until_signal(&place, "elect: lost on init", &mut signals).await
+        show_until_signal(&place, ["elect: lost on init", ELECT_EXPIRED], &mut signals).await
     };
-    let result = lease.during("elect: session expired", led).await;
+    let result = lease.during(ELECT_EXPIRED, led).await;
     result.and(lease.revoke().await)
 }
 
@@ -210,15 +216,23 @@ struct Lease {
     client: Client,
     id: i64,
     keeper: Keeper,
+    is_lost: bool,
 }
 
 impl Lease {
-    async fn grant(client: &Client, ttl: i64) -> Result<Lease, Failure> {
-        let request = pb::LeaseGrantRequest { ttl, id: 0 };
+    async fn grant(client: &Client, ttl: i64) -> Result<Lease, Exit> {
+        let (request, asked) = (pb::LeaseGrantRequest { ttl, id: 0 }, Instant::now());
         let pb::LeaseGrantResponse { id, ttl, .. } =
             client.ask(&method::LEASE_GRANT, &request).await?;
         let ttl = Duration::from_secs(ttl.unsigned_abs());
-        Ok(Lease { client: client.clone(), id, keeper: Keeper::new(client, id, Some(ttl)) })
+        let keeper = Keeper::holding(client, id, ttl, asked).await?;
+        Ok(Lease { client: client.clone(), id, keeper, is_lost: false })
+    }
+
+    /// Waits for the next renewal. Returns false if the lease is lost.
+    async fn renew(&mut self) -> bool {
+        self.is_lost = !matches!(self.keeper.next().await, Renewal::Done(_));
+        !self.is_lost
     }
 
     /// Does the work as long as the lease certainly exists. If the lease ends, the error has the
@@ -233,9 +247,8 @@ impl Lease {
             tokio::select! {
                 biased;
                 result = &mut work => return result,
-                renewal = self.keeper.next() => match renewal {
-                    Renewal::Done(_) => {}
-                    Renewal::Gone | Renewal::Unknown => return Err(Exit::new(Exit::ERROR, lost)),
+                is_held = self.renew() => if !is_held {
+                    return Err(Exit::new(Exit::ERROR, lost));
                 },
             }
         }
@@ -244,6 +257,9 @@ impl Lease {
     /// Revokes the lease. This deletes its keys, and so gives up the lock or the place in the
     /// queue. Another signal ends the wait for the revocation; the lease then expires by itself.
     async fn revoke(&self) -> Result<(), Exit> {
+        if self.is_lost {
+            return Ok(());
+        }
         let request = pb::LeaseRevokeRequest { id: self.id };
         let revoked = self.client.ask(&method::LEASE_REVOKE, &request);
         let revoked = async {
@@ -257,15 +273,23 @@ impl Lease {
     }
 }
 
-/// Shows the key that was taken, then waits for a signal.
-async fn show_until_signal(place: &Place, lost: &str, signals: &mut Signals) -> Result<(), Exit> {
+/// Shows the key that was taken, then waits for a signal. The two texts are the errors if the key is
+/// deleted before and after it is shown.
+async fn show_until_signal(
+    place: &Place,
+    [missing, deleted]: [&str; 2],
+    signals: &mut Signals,
+) -> Result<(), Exit> {
     let answer = place.read().await?;
     if answer.kvs.is_empty() {
-        return Err(Exit::new(Exit::ERROR, lost));
+        return Err(Exit::new(Exit::ERROR, missing));
     }
     place.client.settings.printer.show(&Answer::Get(answer))?;
-    signals.next().await;
-    Ok(())
+    tokio::select! {
+        biased;
+        () = signals.next() => Ok(()),
+        () = place.deleted() => Err(Exit::new(Exit::ERROR, deleted)),
+    }
 }
 
 /// Runs a command under a lock, and waits for it.
@@ -277,56 +301,28 @@ async fn run(
 ) -> Result<(), Exit> {
     let variables =
         [("ETCD_LOCK_KEY", place.key.clone()), ("ETCD_LOCK_REV", revision.to_string().into())];
-    let mut child = exec::command(words, &variables)
-        .spawn()
-        .map_err(|cause| Exit::new(Exit::ERROR, exec::not_started(&words[0], &cause)))?;
-    let (status, is_lost) = supervise(&mut child, lease).await?;
-    match exec::failure(status) {
-        Some(how) => Err(Exit::new(status.code().unwrap_or(Exit::KILLED), how)),
-        None if is_lost => Err(Exit::silent(Exit::ERROR)),
-        None => Ok(()),
-    }
-}
-
-/// Waits for a child. Also returns whether the lock was lost in the meantime.
-async fn supervise(child: &mut Child, lease: &mut Lease) -> Result<(ExitStatus, bool), Exit> {
-    let pid = Pid::from_child(child);
-    // NOWAIT leaves the child unreaped until the later `wait`, so its pid cannot be reused meanwhile.
-    let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
-    let ended = start_aside(move || waitid(WaitId::Pid(pid), options)).map_err(|cause| {
-        // Without the waiting thread, the lease could not be renewed while the command runs.
-        let _ = kill_process(pid, rustix::process::Signal::TERM);
-        Exit::new(Exit::ERROR, cause)
+    let mut guard = Guard::start(words, &variables, &lease.keeper).await.map_err(|cause| {
+        Exit::new(Exit::ERROR, format!("starting the guard of the command: {cause}"))
     })?;
-    let mut ended = std::pin::pin!(ended);
-    let (mut is_lost, mut is_warned) = (false, false);
-    loop {
+    let mut deleted = pin!(place.deleted());
+    lease.is_lost = loop {
         tokio::select! {
             biased;
-            _ = &mut ended => break,
-            renewal = lease.keeper.next(), if !is_lost => match renewal {
-                Renewal::Done(_) => is_warned = false,
-                Renewal::Unknown if !is_warned => {
-                    is_warned = true;
-                    complain(UNSURE);
-                }
-                Renewal::Unknown => {}
-                Renewal::Gone => {
-                    is_lost = true;
-                    complain(LOST);
-                    // An error is ignored, because the command may have just ended.
-                    let _ = kill_process(pid, rustix::process::Signal::TERM);
-                }
+            is_late = guard.ending() => break is_late,
+            () = &mut deleted => break true,
+            is_held = lease.renew() => match is_held {
+                true => guard.extend(&lease.keeper),
+                false => break true,
             },
         }
+    };
+    if !lease.is_lost {
+        return guard.outcome().await;
     }
-    let status = child.wait().map_err(|cause| Exit::new(Exit::ERROR, cause))?;
-    Ok((status, is_lost))
+    guard.stop().await;
+    complain(LOST);
+    guard.outcome().await.and(Err(Exit::silent(Exit::ERROR)))
 }
-
-const UNSURE: &str = "Warning: no endpoint has renewed the lock's lease in time. Another client may hold \
-                      the lock while the command still runs.\n";
-const LOST: &str = "Error: session expired: the lock is lost, and the command gets SIGTERM\n";
 
 /// The signals that ask the program to end. A signal that comes while nothing waits for it is kept.
 struct Signals {
@@ -350,7 +346,7 @@ impl Signals {
         }
     }
 
-    /// Waits for a result, but returns an error if a signal arrives first (law 5).
+    /// Waits for a result, but returns an error if a signal arrives first (law 4).
     async fn cancel<T>(&mut self, wait: impl Future<Output = Result<T, Exit>>) -> Result<T, Exit> {
         tokio::select! {
             biased;
