@@ -509,8 +509,8 @@ impl Tls {
         Tls { own: Some(own), authority: None }
     }
 
-    /// The member makes its own certificate, and checks nobody else's, whatever [`Tls::trust`]
-    /// says. Connections are encrypted, but not authenticated.
+    /// The member makes its own certificate, and checks nobody else's. Connections are encrypted, but
+    /// not authenticated. The member refuses to start if [`Tls::trust`] is added.
     pub fn self_signed() -> Tls {
         Tls { own: None, authority: None }
     }
