@@ -115,7 +115,8 @@ pub enum AuthOp {
         /// The auth revision at which the edge has checked the password.
         checked: u64,
     },
-    /// Ends a simple token. Only the console sends it: etcd's API has no such call.
+    /// Ends a simple token. Only the console sends it: etcd's API has no such call. Its result is
+    /// always the refusal of a login without a user.
     LogOut {
         /// The whole token.
         token: Secret,

@@ -64,10 +64,7 @@ pub(super) fn perform(draft: &mut Draft<'_>, op: &AuthOp) -> Done {
         AuthOp::Disable => disable(draft),
         AuthOp::Status => Ok(AuthReply::Status(auth_state(draft.view()))),
         AuthOp::Authenticate { user, token, checked } => authenticate(draft, user, token, *checked),
-        AuthOp::LogOut { token } => {
-            draft.token_changed(TokenChange::Ended { token: own(token) });
-            Ok(AuthReply::Done)
-        }
+        AuthOp::LogOut { token } => log_out(draft, token),
         AuthOp::UserAdd { name, password, no_password } => {
             add_user(draft, name, password, *no_password)
         }
@@ -141,6 +138,13 @@ fn authenticate(draft: &mut Draft<'_>, name: &str, token: &Secret, checked: u64)
     let assigned = TokenChange::Assigned { user: name.to_owned(), token: token.clone() };
     draft.token_changed(assigned);
     Ok(AuthReply::Authenticated { token, revision })
+}
+
+/// Ends a token. Older members refuse the entry as a login without a user. A refusal is part of the
+/// digest that the members compare, so the result must be the same here.
+fn log_out(draft: &mut Draft<'_>, token: &Secret) -> Done {
+    draft.token_changed(TokenChange::Ended { token: own(token) });
+    authenticate(draft, "", token, 0)
 }
 
 fn add_user(draft: &mut Draft<'_>, name: &str, password: &Secret, no_password: bool) -> Done {

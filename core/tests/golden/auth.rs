@@ -35,6 +35,7 @@ pub fn op(words: &mut Words<'_>) -> Parsed<AuthOp> {
             token: Secret(bytes(words.next()?)),
             checked: words.number()? as u64,
         },
+        "logout" => AuthOp::LogOut { token: Secret(bytes(words.next()?)) },
         "user-add" => {
             let (name, hash) = (name(words)?, words.next()?);
             let no_password = hash == "no-password";

@@ -297,7 +297,9 @@ impl Users {
                 self.enabled = false;
                 self.revision += 1;
             }
-            AuthOp::Enable | AuthOp::Disable | AuthOp::LogOut { .. } => {}
+            AuthOp::Enable | AuthOp::Disable => {}
+            AuthOp::LogOut { .. } if self.enabled => return Err(Rejection::AuthFailed),
+            AuthOp::LogOut { .. } => return Err(Rejection::AuthNotEnabled),
             AuthOp::Status => {
                 let (enabled, revision) = (self.enabled, self.revision);
                 return Ok(AuthReply::Status(AuthState { enabled, revision }));

@@ -47,11 +47,7 @@ impl Viewer {
     }
 
     pub async fn query(&self, query: Query) -> Result<AnswerBody, Status> {
-        self.query_as(self.by.clone(), query).await
-    }
-
-    async fn query_as(&self, by: Credential, query: Query) -> Result<AnswerBody, Status> {
-        let answer = self.services.borrow_mut().query_as(by, query);
+        let answer = self.services.borrow_mut().query_as(self.by.clone(), query);
         answer.await.unwrap_or(Err(Rejection::Stopped)).map(|answer| answer.body).map_err(refusal)
     }
 
@@ -78,8 +74,14 @@ impl Viewer {
         };
         // The log ends the token, whoever asks: this member may have forgotten a token that others know.
         let logout = Query::Auth(AuthQuery::Op(AuthOp::LogOut { token: token.into() }));
-        self.query_as(Credential::None, logout).await?;
-        Ok(json!({ "has_ended": true }))
+        let answer = self.services.borrow_mut().query_as(Credential::None, logout);
+        match answer.await.unwrap_or(Err(Rejection::Stopped)) {
+            // An applied logout has one of these refusals.
+            Ok(_) | Err(Rejection::AuthFailed | Rejection::AuthNotEnabled) => {
+                Ok(json!({ "has_ended": true }))
+            }
+            Err(rejection) => Err(refusal(rejection)),
+        }
     }
 
     /// Empty while authentication is off.
