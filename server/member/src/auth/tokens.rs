@@ -53,7 +53,14 @@ struct End(AtomicU64);
 
 /// Lets the edges of one member find the end of a token. Its clones share it.
 #[derive(Clone, Default)]
-pub struct TokenEnds(Arc<Mutex<BTreeMap<Box<str>, Weak<End>>>>);
+pub struct TokenEnds(Arc<Mutex<Ends>>);
+
+#[derive(Default)]
+struct Ends {
+    by_token: BTreeMap<Box<str>, Weak<End>>,
+    /// How many tokens were left when those that no edge knows were last removed.
+    kept: usize,
+}
 
 impl fmt::Debug for TokenEnds {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -62,11 +69,12 @@ impl fmt::Debug for TokenEnds {
 }
 
 impl TokenEnds {
-    /// The end of a token. `known` is the number of tokens at the calling edge.
-    fn of(&self, token: &str, known: usize) -> Arc<End> {
-        let mut ends = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if ends.len() > 2 * known {
+    fn of(&self, token: &str) -> Arc<End> {
+        let mut locked = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let Ends { by_token: ends, kept } = &mut *locked;
+        if ends.len() > 2 * *kept {
             ends.retain(|_, end| end.strong_count() > 0);
+            *kept = ends.len();
         }
         ends.get(token).and_then(Weak::upgrade).unwrap_or_else(|| {
             let end = Arc::default();
@@ -136,7 +144,7 @@ impl SimpleTokens {
     fn assign(&mut self, now: Instant, token: &str, user: Bytes) {
         self.remove(token);
         self.shrink(now, self.most - 1);
-        let (end, queued) = (self.shared.of(token, self.holders.len()), now + self.ttl);
+        let (end, queued) = (self.shared.of(token), now + self.ttl);
         end.0.fetch_max(queued.0, Relaxed);
         self.holders.insert(token.into(), Holder { user, end, queued });
         self.queue.insert((queued, token.into()));
@@ -231,8 +239,10 @@ mod tests {
         assert_eq!(first.user(at(9), "b.2"), None, "an edge with an older time agrees");
         assert_eq!(first.user(at(28), "a.1"), None);
         assert_eq!(second.user(at(28), "a.1"), None);
-        first.follow(at(28), &[assigned("bob", "c.3")]);
-        assert_eq!(first.shared.0.lock().expect("nobody panics").len(), 1);
+        for index in 0..100 {
+            first.follow(at(28), &[assigned("bob", &format!("c.{index}"))]);
+        }
+        assert!(first.shared.0.lock().expect("nobody panics").by_token.len() <= 2 * 8);
     }
 
     #[test]
