@@ -291,6 +291,12 @@ impl Hub {
         self.streams.get(&stream).into_iter().flat_map(Stream::live_watchers)
     }
 
+    /// A report of progress for all watchers of a stream. `None` if one of them lacks a message.
+    pub fn progress_of(&self, stream: WatchStreamId) -> Option<WatchResponse> {
+        let at = self.announced.revision;
+        self.streams.get(&stream)?.is_drained(at).then(|| send::control(at, -1))
+    }
+
     /// Whether a stream has so many unsent answers that the session should read no more requests of
     /// its client until the stream was polled.
     pub fn is_congested(&self, stream: WatchStreamId) -> bool {

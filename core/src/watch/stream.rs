@@ -361,6 +361,11 @@ impl Stream {
         live.map(|(id, watcher)| (id, &watcher.keys))
     }
 
+    /// Whether there are watchers, and all have got their messages up to `at`, the current revision.
+    pub fn is_drained(&self, at: Revision) -> bool {
+        !self.has_more(at) && progress::all(&self.watchers, |watcher| watcher.is_drained(at))
+    }
+
     /// Number of answers that wait for a poll.
     pub fn control_len(&self) -> usize {
         self.control.len()

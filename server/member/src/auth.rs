@@ -10,6 +10,7 @@ pub mod tokens;
 pub mod vault;
 pub(crate) mod verified;
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -52,6 +53,11 @@ impl Credential {
 
     pub fn token(token: String) -> Credential {
         Credential::Token(Token(token.into()))
+    }
+
+    /// Whether the call goes on as one of these users, without its token.
+    pub(crate) fn is_among(&self, users: &BTreeSet<Bytes>) -> bool {
+        matches!(self, Credential::User(name) if users.contains(name))
     }
 }
 

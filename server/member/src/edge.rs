@@ -53,9 +53,11 @@ mod slice;
 mod state;
 #[cfg(test)]
 mod tests;
+mod users_change;
 mod watches;
 mod work;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -98,6 +100,7 @@ pub use maintenance::reported_size;
 pub use readers::{InlineReaders, Readers, Reading, ThreadReaders};
 pub(crate) use repair_wait::{REPAIR_RETRY, RepairWait};
 use state::MemberState;
+use users_change::UsersChange;
 use watches::Watches;
 pub(crate) use watches::is_denial;
 
@@ -134,6 +137,8 @@ pub struct Edge {
     access: Access,
     calls: Calls,
     watches: Watches,
+    /// See [`Edge::take_gone_users`].
+    gone_users: BTreeSet<Bytes>,
     compactor: AutoCompactor,
     inspection: Inspection,
     wake: Option<ThreadWake>,
@@ -145,6 +150,7 @@ impl Edge {
         Edge {
             watches: Watches::new(config.hub.clone(), &snapshot, repair_patience(&config)),
             access: Access::new(&config.auth, &snapshot, vault),
+            gone_users: BTreeSet::new(),
             calls: Calls::new(&config, readers),
             compactor: AutoCompactor::new(config.auto_compaction),
             inspection: Inspection::new(&config),
@@ -224,12 +230,14 @@ impl Edge {
     pub fn published(&mut self, now: Instant, publication: Publication) {
         self.tick(now);
         self.continuation().answer_points();
-        let Publication { snapshot, events, tokens, restored } = publication;
         let before = self.access.state();
-        self.access.published(&snapshot, &tokens, restored);
+        self.access.published(&publication.snapshot, &publication.tokens, publication.restored);
         if self.access.state() != before {
-            self.watches.check_permissions(before, &tokens, &mut self.access, &snapshot);
+            let change = UsersChange::of(self.state.snapshot(), &publication);
+            self.watches.check_permissions(&change, &mut self.access, &publication.snapshot);
+            self.gone_users.extend(change.deleted.into_iter().chain(change.doubtful));
         }
+        let Publication { snapshot, events, restored, .. } = publication;
         let previous = self.state.published(snapshot, restored);
         if restored {
             self.calls.restored();
@@ -393,9 +401,9 @@ impl Edge {
         self.watches.close(stream);
     }
 
-    /// The watch streams that the edge has closed, because authentication was enabled and they have
-    /// no permitted user. Their calls have to end.
-    pub fn take_watches_without_login(&mut self) -> Vec<WatchStreamId> {
+    /// The watch streams that the edge has closed, because their clients must log in. Their
+    /// calls have to end, after the report of progress if there is one.
+    pub fn take_watches_without_login(&mut self) -> Vec<(WatchStreamId, Option<WatchResponse>)> {
         std::mem::take(&mut self.watches.without_login)
     }
 
@@ -505,6 +513,11 @@ impl Edge {
     /// The credential for a call that must go on when its token expires.
     pub(crate) fn lasting(&mut self, by: &Credential) -> Credential {
         self.access.lasting(by)
+    }
+
+    /// The users who were or may have been deleted since the last call.
+    pub(crate) fn take_gone_users(&mut self) -> BTreeSet<Bytes> {
+        std::mem::take(&mut self.gone_users)
     }
 
     pub(crate) fn auth_state(&self) -> AuthState {

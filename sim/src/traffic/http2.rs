@@ -25,9 +25,8 @@ use crate::context::event::{Event, Phase};
 use crate::hardware::clock::Moment;
 use crate::laws::Seen;
 
-/// The status that ends a stream without a user when authentication is enabled.
-const LOGIN_NEEDED: (u32, &str) =
-    (14, "etcdserver: authentication was enabled: log in, and call again");
+/// The status that ends a stream whose client must log in.
+const LOGIN_NEEDED: (u32, &str) = (14, "etcdserver: access has changed: log in, and call again");
 
 /// The call of a watch stream.
 #[derive(Clone, Copy, Debug)]

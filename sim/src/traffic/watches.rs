@@ -218,7 +218,7 @@ impl Traffic {
         cx: &mut Context,
     ) {
         self.take_watch_asks(direct, now);
-        for id in direct.edge.take_watches_without_login() {
+        for (id, _) in direct.edge.take_watches_without_login() {
             if let Some((client, stream)) = direct.streams.remove(&id) {
                 cx.after(Duration::from_millis(2), Event::WatchBroken { client, stream });
             }

@@ -77,6 +77,6 @@ impl Progress {
 }
 
 /// Whether there are watchers, and `condition` holds for all of them.
-fn all(watchers: &Watchers, condition: impl Fn(&Watcher) -> bool) -> bool {
+pub(super) fn all(watchers: &Watchers, condition: impl Fn(&Watcher) -> bool) -> bool {
     watchers.len() > 0 && watchers.iter().all(|(_, watcher)| condition(watcher))
 }

@@ -6,7 +6,8 @@
 //!  2. A watcher that meets a damaged value waits for the repair as long as a range does. Then it
 //!     is cancelled with a reason. It never gets an event that follows the damaged one.
 //!  3. When authentication is enabled, a stream without a permitted user ends as a whole. Clients
-//!     then log in and resume, while they give up on a cancelled watcher.
+//!     then log in and resume, while they give up on a cancelled watcher. The stream of a doubtful
+//!     user ([`UsersChange`]) ends in the same way.
 //!
 //! Leaves out which watcher gets which event (the hub), and requests that wait for their token
 //! ([`super::calls`]).
@@ -14,10 +15,9 @@
 //! Worked example: bob may read `a`, and asks to watch `a` and `b`. The hub creates the first
 //! watcher. The second is answered as created and cancelled, with the text of the refusal.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use holdfast_core::api::auth::{AuthState, TokenChange};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::response::Event;
 use holdfast_core::machine::guard::Act;
@@ -32,6 +32,7 @@ use holdfast_storage::snapshot::Snapshot;
 use super::access::Access;
 use super::repair_wait::{REPAIR_RETRY, RepairWait};
 use super::state::MemberState;
+use super::users_change::UsersChange;
 use crate::auth::Credential;
 
 /// The edge's hub (its table of watchers), combined with permission checks and snapshots.
@@ -40,7 +41,7 @@ pub(super) struct Watches {
     /// The caller of each stream. Its user replaces a token when a watcher is created.
     callers: BTreeMap<WatchStreamId, Credential>,
     /// The streams that were closed for lack of a login (law 3), until their owner ends their calls.
-    pub without_login: Vec<WatchStreamId>,
+    pub without_login: Vec<(WatchStreamId, Option<WatchResponse>)>,
     /// The streams whose last poll has met damage.
     damaged: BTreeMap<WatchStreamId, RepairWait>,
     /// When the streams in `damaged` are polled again.
@@ -68,46 +69,36 @@ impl Watches {
     }
 
     /// Checks all watchers after a change of users, roles or authentication (laws 1 and 3).
-    /// `before` is the previous state of authentication, and `tokens` has the changes since.
     pub fn check_permissions(
         &mut self,
-        before: AuthState,
-        tokens: &[TokenChange],
+        change: &UsersChange,
         access: &mut Access,
         snapshot: &Snapshot,
     ) {
-        // A new user with the name of a deleted one must not inherit its watchers.
-        let deleted = tokens.iter().filter_map(|change| match change {
-            TokenChange::Revoked { user, is_deleted: true } => Some(user.as_bytes()),
-            _ => None,
-        });
-        let deleted: BTreeSet<&[u8]> = deleted.collect();
-        let is_enabled = access.state().enabled;
-        let is_new = is_enabled && !before.enabled;
         let reason = cancel_reason(Rejection::PermissionDenied);
         let mut without_login = Vec::new();
         for (stream, by) in &mut self.callers {
-            if matches!(by, Credential::User(name) if deleted.contains(&name[..])) {
+            let is_doubtful = by.is_among(&change.doubtful);
+            if is_doubtful || by.is_among(&change.deleted) {
                 *by = Credential::None;
             }
-            if !is_enabled {
+            let is_anonymous = matches!(by, Credential::None | Credential::Token(_));
+            let mut may = |act: Act<'_>| !is_anonymous && access.permit(snapshot, by, act).is_ok();
+            if !change.is_enabled || may(Act::Admin) {
                 continue;
             }
-            let is_anonymous = matches!(by, Credential::None | Credential::Token(_));
-            let watchers = self.hub.watchers(*stream);
-            let denied: Vec<i64> = watchers
-                .filter(|(_, keys)| {
-                    is_anonymous || access.permit(snapshot, by, Act::Range(keys)).is_err()
-                })
-                .map(|(id, _)| id)
-                .collect();
-            if is_new && (is_anonymous || !denied.is_empty()) {
-                without_login.push(*stream);
+            let denied = self.hub.watchers(*stream).filter(|(_, keys)| !may(Act::Range(keys)));
+            let denied: Vec<i64> = denied.map(|(id, _)| id).collect();
+            if is_doubtful || !change.was_enabled && (is_anonymous || !denied.is_empty()) {
+                // A client resumes after its last message, and an idle one may be behind a compaction.
+                let is_compacted = snapshot.mark().compacted.0 > 0;
+                without_login
+                    .push((*stream, self.hub.progress_of(*stream).filter(|_| is_compacted)));
             } else {
                 denied.into_iter().for_each(|id| self.hub.end_watcher(*stream, Some(id), &reason));
             }
         }
-        without_login.iter().for_each(|stream| self.close(*stream));
+        without_login.iter().for_each(|(stream, _)| self.close(*stream));
         self.without_login.extend(without_login);
     }
 

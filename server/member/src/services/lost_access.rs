@@ -3,6 +3,7 @@
 //! Laws:
 //!  1. When authentication is enabled, each stream without a user ends with `Unavailable`. Clients
 //!     retry after that code, and log in first.
+//!     So does a stream that may outlast its token, when its user is deleted.
 //!  2. A snapshot ends when its user loses the role root.
 //!
 //! Leaves out the permissions of watchers, which the edge checks for each state. Each renewal, and
@@ -23,8 +24,15 @@ use crate::auth::Credential;
 impl EdgeServices {
     /// Call it before any answer or event of a new state is sent.
     pub(super) fn end_unpermitted(&mut self) {
-        for watch in self.context.edge.take_watches_without_login() {
+        for (watch, progress) in self.context.edge.take_watches_without_login() {
             let watch = StreamId(watch.0);
+            // The end of a call drops its unsent long messages, so the report would be wrong.
+            let is_true = self.method_of(watch).is_some() && !self.context.long.has(watch);
+            if let Some(progress) = progress.filter(|_| is_true) {
+                let term = self.view().status().term;
+                let message = self.context.codec.encode_watch(term, &progress);
+                self.context.send(watch, message, false);
+            }
             let stream = self.multi_step.owner_of_watch(watch).unwrap_or(watch);
             if self.method_of(stream).is_some() {
                 self.end(stream, login_needed());
@@ -32,11 +40,12 @@ impl EdgeServices {
         }
         let state = self.view().auth_state();
         let before = std::mem::replace(&mut self.auth_state, state);
-        if before == state || !state.enabled {
+        if before == state {
             return;
         }
+        let gone = self.context.edge.take_gone_users();
         for (stream, by) in self.callers_of_streams() {
-            if !before.enabled && by == Credential::None {
+            if state.enabled && !before.enabled && by == Credential::None || by.is_among(&gone) {
                 self.end(stream, login_needed());
             } else if self.backups.is_sending(stream)
                 && self.context.edge.permit(&by, Act::Admin).is_err()
@@ -60,6 +69,6 @@ impl EdgeServices {
 }
 
 fn login_needed() -> GrpcStatus {
-    let message = "etcdserver: authentication was enabled: log in, and call again".into();
+    let message = "etcdserver: access has changed: log in, and call again".into();
     GrpcStatus { code: Code::Unavailable, message }
 }

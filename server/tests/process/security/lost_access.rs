@@ -63,9 +63,18 @@ async fn a_stream_gets_nothing_after_its_access_has_ended() {
     let renewed = LeaseClient::new(channel.clone()).lease_keep_alive(renewals).await;
     let mut renewed = renewed.expect("opens").into_inner();
     next(&mut renewed).await;
+    ctl(&server, &["put", "other", "1"]);
+    ctl(&server, &["compact", "3"]);
     populate(&channel).await;
     as_root(&server, &["put a secret", "put b/1 secret"]);
-    let log_in_first = "etcdserver: authentication was enabled: log in, and call again";
+    let progress = next(&mut watched).await;
+    let revision = progress.header.expect("it has one").revision;
+    assert_eq!(
+        (progress.watch_id, revision),
+        (-1, 3),
+        "the client can resume after the compaction"
+    );
+    let log_in_first = "etcdserver: access has changed: log in, and call again";
     refused(watched.message().await, Code::Unavailable, log_in_first);
     refused(observed.message().await, Code::Unavailable, log_in_first);
     refused(renewed.message().await, Code::Unavailable, log_in_first);

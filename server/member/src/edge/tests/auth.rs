@@ -585,6 +585,35 @@ fn a_watcher_needs_read_permission_when_it_is_created() {
 }
 
 #[test]
+fn a_new_user_does_not_inherit_the_watchers_of_a_deleted_one() {
+    for is_restored in [false, true] {
+        let mut rig = Rig::populated(AuthOptions::default());
+        let (stream, bob) = (WatchStreamId(1), rig.log_in("bob", "b").expect("it is right"));
+        rig.edge.open_watch(rig.now, stream, &bob);
+        let create = WatchRequest::Create(watch_of("a", 0));
+        rig.edge.watch(rig.now, stream, create, &bob).expect("nobody waits");
+        let (name, mut tokens) = (|| "bob".to_owned(), Vec::new());
+        for op in [
+            AuthOp::UserDelete { name: name() },
+            AuthOp::UserAdd { name: name(), password: "new".into(), no_password: false },
+            AuthOp::UserGrantRole { user: name(), role: "r".into() },
+        ] {
+            rig.index += 1;
+            let command = Command::new(rig.edge.last_request(), Identity::SYSTEM, Op::Auth(op));
+            let (at, mut applied) = (Position::new(rig.index, 1), Applied::default());
+            rig.machine.apply(at, &command, &mut rig.engine, &mut applied).expect("memory works");
+            tokens.extend(applied.tokens.into_iter().filter(|_| !is_restored));
+        }
+        let (snapshot, events) = (rig.engine.publish(), Vec::new());
+        rig.edge
+            .published(rig.now, Publication { snapshot, events, tokens, restored: is_restored });
+        assert_eq!(rig.edge.watches().0.watchers(stream).count(), 0);
+        assert_eq!(rig.edge.take_watches_without_login().len(), usize::from(is_restored));
+        assert_eq!(Vec::from_iter(rig.edge.take_gone_users()), ["bob"]);
+    }
+}
+
+#[test]
 fn permissions_for_lists_of_leases_are_checked_key_by_key() {
     let mut rig = Rig::populated(AuthOptions::default());
     let bob = rig.log_in("bob", "b").expect("the right password");
