@@ -60,7 +60,7 @@ impl Release {
         }
         // Charts up to 0.1.1 were open by default, and have no such entry.
         if variable("WANTED_NETWORK_POLICY").as_deref() == Some("default")
-            && variable("APPLIED_NETWORK_POLICY").is_none()
+            && !matches!(variable("APPLIED_NETWORK_POLICY").as_deref(), Some("default" | "true"))
             && variable("APPLIED_ETCD_INITIAL_CLUSTER").is_some()
         {
             return Err(ADDS_POLICY.into());

@@ -203,6 +203,7 @@ fn hooks_need_no_cluster_during_an_installation_and_refuse_what_cannot_work() {
     has_all(&ends(hook.env("WANTED_NETWORK_POLICY", "default"), 0), &["no cluster runs yet"]);
     hook.envs([("APPLIED_ETCD_INITIAL_CLUSTER", "a,b"), ("APPLIED_INSTALLING", "true")]);
     has_all(&ends(&mut hook, 1), &["would add a NetworkPolicy"]);
+    ends(hook.env("APPLIED_NETWORK_POLICY", "false"), 1);
     ends(hook.env("APPLIED_NETWORK_POLICY", "default"), 0);
     has_all(&ends(hook.env("APPLIED_ETCD_INITIAL_CLUSTER", "a"), 1), &["replicas cannot change"]);
     hook.envs([("APPLIED_FIXED_VALUES", "size=1"), ("WANTED_FIXED_VALUES", "size=2")]);
