@@ -10,10 +10,9 @@
 //! Worked example: `ETCD_CLIENT_CERT_AUTH=true` beside `--config-file` is refused, unless the file
 //! sets `client-transport-security.client-cert-auth`, too.
 
-use super::ConfigError;
 use super::file::keys::{self, CLIENT_COMMON_NAMES};
-use super::flags;
 use super::scan::{Values, asks_for_nothing};
+use super::{ConfigError, flags, value};
 
 /// A setting that the operator has written, and that does not count.
 pub struct Lost {
@@ -38,7 +37,8 @@ pub fn check(values: &Values, lost: &[Lost]) -> Result<(), ConfigError> {
             Some(flag) => asks(&values.list(flag.name).join(",")),
             None => !values.client_common_names.is_empty(),
         };
-        if is_on || !asks(value) {
+        let is_stricter = is_stricter(values, protection, value);
+        if !is_stricter.unwrap_or_else(|| asks(value) && !is_on) {
             continue;
         }
         let key = flag.and_then(keys::of).unwrap_or(CLIENT_COMMON_NAMES);
@@ -51,6 +51,19 @@ pub fn check(values: &Values, lost: &[Lost]) -> Result<(), ConfigError> {
         )));
     }
     Ok(())
+}
+
+/// Whether a lost value protects more than the one that counts. `None` unless the setting can also
+/// protect less than its default.
+fn is_stricter(values: &Values, protection: &str, lost: &str) -> Option<bool> {
+    let count = || value::count(lost).ok().filter(|count| *count > 0);
+    let is_off = |text: &str| value::switch(text) == Ok(false);
+    Some(match protection {
+        "auth-token-ttl" => count().is_some_and(|ttl| ttl < values.count_above_zero(protection)),
+        "bcrypt-cost" => count().is_some_and(|cost| cost > values.count_above_zero(protection)),
+        "enable-console" => is_off(lost) && !is_off(values.text(protection)),
+        _ => return None,
+    })
 }
 
 /// The protection that a name stands for. A wrong guess prevents a start, so a name may differ only
@@ -145,6 +158,8 @@ mod tests {
             ("", "allowed-cn: [a]", "f:1: allowed-cn", CLIENT_COMMON_NAMES),
             ("", "peer-transport-security: {crl-file: l}", "f:1: peer-", "key peer-crl-file"),
             ("--client-cert-auth", "name: a", "--client-cert-auth", key),
+            ("--enable-console=false", "enable-console: true", "--enable-", "key enable-console"),
+            ("--auth-token-ttl=600", "auth-token-ttl: 900", "--auth-", "key auth-token-ttl"),
             ("ETCD_ARCHIVE_KEYS=k", "name: a", "ETCD_ARCHIVE_KEYS", "key archive-keys"),
             ("ETCD_TLS_MINVERSION=TLS1.3", "", "ETCD_TLS_MINVERSION", "ETCD_TLS_MIN_VERSION"),
             ("ETCD_PEER_CA_FILE=c", "", "ETCD_PEER_CA_FILE", "ETCD_PEER_TRUSTED_CA_FILE"),
@@ -161,6 +176,7 @@ mod tests {
             ("ETCD_CLIENT_CERT_AUTH=False ETCD_HOST_WHITELIST=* ETCD_CERT_FILE=c", "name: a"),
             ("", "client-cert-auth: no\ntrusted-ca-file: ''\ntls-min-versoin: TLS1.2"),
             ("", "tls: &tls {trusted-ca-file: c}\npeer-transport-security: *tls"),
+            ("ETCD_ENABLE_CONSOLE=true ETCD_AUTH_TOKEN_TTL=900 ETCD_BCRYPT_COST=4", "name: a"),
             ("ETCD_PEER_CA_FILE=c ETCD_PEER_TRUSTED_CA_FILE=c", ""),
             ("ETCD_CLIENT_PORT=1 ETCD_CRT_FILE=c ETCD_CLIENT_CERT_PATH=c", ""),
         ] {
