@@ -2,7 +2,7 @@
 //!
 //! A process group would not do. The child would leave the group that owns the terminal, and programs
 //! such as `timeout` and `su` move their own children out of the group. So this process adopts
-//! orphans, and finds its descendants in `/proc`. Processes that it may not signal are left out.
+//! orphans, and finds its descendants in `/proc`. It can only name those that it may not signal.
 //!
 //! Worked example: `sh -c 'work &'` has exited, and `work` has become a child of this process. `end`
 //! sends it SIGTERM, and SIGKILL when the grace is over.
@@ -13,10 +13,13 @@ use std::process::{Command, ExitStatus};
 use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
+use rustix::io::Errno;
 use rustix::process::{
     Pid, Signal, WaitId, WaitIdOptions, WaitOptions, getpid, kill_process, set_child_subreaper,
     test_kill_process, wait, waitid,
 };
+
+use crate::ctl::complain;
 
 const CHECK_EVERY: Duration = Duration::from_millis(10);
 
@@ -74,13 +77,21 @@ impl Family {
         let (kill_at, mut first) = (Instant::now() + grace, Some(Signal::TERM));
         loop {
             self.status();
-            let mut left = descendants(&self.strangers);
+            let all = descendants(&self.strangers);
+            let mut left = all.clone();
             let signal = if Instant::now() < kill_at { first.take() } else { Some(Signal::KILL) };
             left.retain(|pid| match signal {
                 Some(signal) => kill_process(*pid, signal).is_ok(),
                 None => test_kill_process(*pid).is_ok(),
             });
             if left.is_empty() {
+                for pid in all.into_iter().filter(|pid| test_kill_process(*pid) == Err(Errno::PERM))
+                {
+                    let pid = pid.as_raw_nonzero();
+                    complain(&format!(
+                        "Error: process {pid} of another user goes on without the lock: end it\n"
+                    ));
+                }
                 return;
             }
             thread::sleep(CHECK_EVERY);
