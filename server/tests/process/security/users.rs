@@ -132,7 +132,7 @@ async fn a_login_is_needed_and_permissions_are_checked() {
 async fn with_authentication_on_metrics_show_keys_only_to_operators() {
     let spare = Server::prepare("usage-port", &[]).layout.ports[0].0;
     let flag = format!("--listen-metrics-urls=http://127.0.0.1:{spare}");
-    let server = Server::start("usage", &[CHEAP[0], &flag]).await;
+    let server = Server::start("usage", &[CHEAP[0], "--metrics-key-names", &flag]).await;
     let clients = server.layout.ports[0].0;
     server.kv().await.put(put("/secret/plans/1", "x")).await.expect("is put");
     let names_keys = |port| http_get(port, "/metrics").contains("secret");
