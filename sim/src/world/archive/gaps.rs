@@ -127,8 +127,10 @@ impl SimArchive {
         let kept_after = members.map(|slot| self.losses.kept_after.get(&slot.number).copied());
         let kept_after = kept_after.map(Option::unwrap_or_default).min();
         let late = &self.store.borrow().late_bases;
+        // The times differ if the snapshot's writer had a wrong clock.
         let is_late = |stretch: &Stretch| {
-            late.iter().any(|name| name.timeline == self.timeline && name.end() == stretch.first)
+            let first = (self.timeline, stretch.first.at);
+            late.iter().any(|name| (name.timeline, name.end().at) == first)
         };
         // A snapshot that was stored late splits a gap in two. The second part needs no excuse of
         // its own.
