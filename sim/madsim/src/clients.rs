@@ -223,7 +223,9 @@ impl Call {
                 };
                 // Errors for deadlines and limits have the transport's texts instead of etcd's, and
                 // leave the outcome unknown.
-                match rejection.or([4, 8].contains(&code).then_some(Rejection::Timeout)) {
+                let is_unknown =
+                    [4, 8].contains(&code) || (code, &text[..]) == answer::LOGIN_NEEDED;
+                match rejection.or(is_unknown.then_some(Rejection::Timeout)) {
                     Some(rejection) => return Err(rejection),
                     None => format!("it ends with {code}: {text}"),
                 }

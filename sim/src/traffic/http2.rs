@@ -25,9 +25,6 @@ use crate::context::event::{Event, Phase};
 use crate::hardware::clock::Moment;
 use crate::laws::Seen;
 
-/// The status that ends a stream whose client must log in.
-const LOGIN_NEEDED: (u32, &str) = (14, "etcdserver: access has changed: log in, and call again");
-
 /// The call of a watch stream.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Watching {
@@ -243,7 +240,7 @@ impl TrafficHandler<'_> {
                             false => answer::rejection(text),
                         };
                         let wants_login =
-                            self.cx.config.work.users && (*code, &text[..]) == LOGIN_NEEDED;
+                            self.cx.config.work.users && (*code, &text[..]) == answer::LOGIN_NEEDED;
                         if rejection.is_none() && ![0, 4, 8].contains(code) && !wants_login {
                             let what = format!("request {} ends with {code}: {text}", op.0);
                             self.cx.broke("H1", what);

@@ -29,6 +29,10 @@ use super::protobuf::{Value, fields};
 /// The cluster id and the member id that an answer's header must have.
 pub type Origin = (ClusterId, MemberId);
 
+/// The status that ends a stream whose client must log in. The call's outcome is unknown.
+pub const LOGIN_NEEDED: (u32, &str) =
+    (14, "etcdserver: access has changed: log in, and call again");
+
 /// Maps the text of a gRPC status to a refusal.
 pub fn rejection(text: &str) -> Option<Rejection> {
     Rejection::ALL.iter().copied().find(|rejection| rejection.text() == text)
