@@ -8,7 +8,7 @@ import { after, afterEach, test } from "node:test";
 import { folder, run, startBrowser, startCluster, startConsole } from "./rig.js";
 
 const MARKUP = `<img src=x onerror="document.title='hacked'">&amp;'#?%`;
-const flags = [`--archive-url=${folder}/archive`, "--warning-apply-duration=1ns"];
+const flags = [`--archive-url=${folder}/archive`, "--warning-apply-duration=1ns", "--cors=*"];
 const { urls, members, ctl, call, put } = await startCluster(3, flags);
 const browser = await startBrowser();
 const page = await browser.newPage();
