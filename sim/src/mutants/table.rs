@@ -11,7 +11,7 @@ use super::Mutant;
 pub const MUTANTS: [Mutant; 179] = [
     // A follower acknowledges an entry and loses its power. Then a leader without the entry is
     // elected.
-    row(Bug::MessagesBeforeFlush, "R7", 69_000_000_000_897, "messages are sent before the log is flushed"),
+    row(Bug::MessagesBeforeFlush, "R7", 105_000_000_000_897, "messages are sent before the log is flushed"),
     // A member restarts in an earlier term than that of its last message. In one of several hundred
     // seeds, a term also has two leaders (R1).
     row(Bug::VoteNotPersisted, "R3", 15, "term and vote are not saved"),
@@ -30,7 +30,7 @@ pub const MUTANTS: [Mutant; 179] = [
     // A follower answers from a state that is older than acknowledged writes.
     row(Bug::ReadBeforeApplied, "K1", 5_000_000_000_000, "a read is answered before its read index is applied"),
     // After a lost transfer, the follower stays behind for ever.
-    row(Bug::SnapshotFateNotReported, "V3", 1_000_000_000_328, "Raft is not told how a snapshot transfer ended"),
+    row(Bug::SnapshotFateNotReported, "V3", 2_000_000_000_328, "Raft is not told how a snapshot transfer ended"),
     // The member becomes a candidate, and the crate `raft` panics. Followers on slow disks are cut
     // off again while they install a snapshot.
     row(Bug::TicksWhileInstalling, "P0", 3_000_000_000_116, "a member handles ticks and messages while it installs a snapshot"),
@@ -47,7 +47,7 @@ pub const MUTANTS: [Mutant; 179] = [
     // Each run of a member numbers its requests from the start. So an entry of an earlier run
     // answers a new request. Messages of an earlier run cannot affect Raft: a connection ends with
     // the process, and followers acknowledge nothing that a crash can lose.
-    row(Bug::AnswersEarlierRun, "K1", 4_000_000_000_129, "requests of an earlier run count as requests of this run"),
+    row(Bug::AnswersEarlierRun, "K1", 5_000_000_000_129, "requests of an earlier run count as requests of this run"),
     // A copy of a member connects, with the same member id and data directory id, but from another
     // cluster. It sends a proposal that nobody in this cluster has made.
     row(Bug::OtherClusterAccepted, "R8", 20_000_000_000_040, "a member accepts messages of another cluster"),
@@ -58,12 +58,12 @@ pub const MUTANTS: [Mutant; 179] = [
     // A batch of several sectors that was only partly written counts as whole.
     row(Bug::LogChecksumsIgnored, "R2", 3_000_000_000_262, "the checksums of the log are not checked"),
     // After a restart, entries come back that a new leader had replaced.
-    row(Bug::ConflictNotCut, "R2", 6_000_000_000_051, "a conflicting append does not cut the log"),
+    row(Bug::ConflictNotCut, "R2", 7_000_000_000_051, "a conflicting append does not cut the log"),
     // A crash between the purge and the checkpoint leaves a gap between the old checkpoint and the log.
     row(Bug::LogPurgedTooEarly, "R6", 11, "the log is purged before the checkpoint is durable"),
     // A checkpoint or a long read finds other keys in the page. Pages are freed by epochs, so there are no
     // reference counts that could be wrong. It imitates <https://github.com/etcd-io/etcd/issues/20271>.
-    row(Bug::PublishedPageReused, "R5", 5, "a tree page that a published root still uses is overwritten"),
+    row(Bug::PublishedPageReused, "R5", 6, "a tree page that a published root still uses is overwritten"),
     // After a restart, the entries that the checkpoint names but lacks are never applied. Data and
     // applied index are saved together, so they can differ only between memory and disk. It
     // imitates <https://github.com/etcd-io/etcd/issues/13766>.
@@ -94,10 +94,10 @@ pub const MUTANTS: [Mutant; 179] = [
     row(Bug::ProgressTooEarly, "W6", 3, "progress is reported before the events up to there are sent"),
     // Members install snapshots while watch streams are open. It imitates
     // <https://github.com/etcd-io/etcd/issues/15271>.
-    row(Bug::ResumedWatchGoesBack, "W1", 16_000_000_000_060, "after a jump of the store, a watch goes back to earlier revisions"),
+    row(Bug::ResumedWatchGoesBack, "W1", 75, "after a jump of the store, a watch goes back to earlier revisions"),
     // Watchers resume on members that are behind. It imitates
     // <https://github.com/etcd-io/etcd/issues/20221>.
-    row(Bug::FutureWatchTooEarly, "W9", 2_000_000_000_006, "a watch from a future revision gets earlier events"),
+    row(Bug::FutureWatchTooEarly, "W9", 8, "a watch from a future revision gets earlier events"),
     // The model refuses the transaction. It imitates
     // <https://github.com/etcd-io/etcd/issues/18667>.
     row(Bug::CompactedReadInTxn, "K5", 3, "a transaction reads a compacted revision"),
@@ -112,16 +112,16 @@ pub const MUTANTS: [Mutant; 179] = [
     // Clients that use HTTP/2 send such a range end.
     row(Bug::ZeroEndIsOrdinary, "K3", 1, "a range end of one zero byte counts as an ordinary end"),
     // Members compact at different times, and report different data although the data are equal.
-    row(Bug::DigestHasMember, "A2", 9_000_000_000_052, "the digest of applied entries contains something that differs between members"),
+    row(Bug::DigestHasMember, "A2", 10_000_000_000_052, "the digest of applied entries contains something that differs between members"),
     // The order of the tombstones differs between members. No hash map in the core could bring such
     // an order into the applied state.
-    row(Bug::RevocationOrderDiffers, "R5", 51_000_000_000_623, "a revocation deletes the keys in an order that differs between members"),
+    row(Bug::RevocationOrderDiffers, "R5", 54_000_000_000_623, "a revocation deletes the keys in an order that differs between members"),
     // Leases expire too early after an election.
     row(Bug::NewLeaderShortensLease, "L4", 7, "a new leader gives a lease less than its TTL"),
     // The new leader has renewed these leases. It imitates <https://github.com/etcd-io/etcd/issues/15247>.
-    row(Bug::DeposedLeaderExpires, "L1", 40_000_000_000_106, "a deposed leader goes on expiring leases"),
+    row(Bug::DeposedLeaderExpires, "L1", 50_000_000_000_106, "a deposed leader goes on expiring leases"),
     // The lease was revoked before the keepalive was sent.
-    row(Bug::FollowerRenewsLease, "L5", 20_000_000_000_055, "a follower answers a keepalive from its memory"),
+    row(Bug::FollowerRenewsLease, "L5", 23_000_000_000_055, "a follower answers a keepalive from its memory"),
     // The keys of one lease show different revisions.
     row(Bug::RevocationInTwoChanges, "L3", 0, "a revocation deletes each key at a revision of its own"),
     // A follower that has installed a snapshot differs from the others.
@@ -145,7 +145,7 @@ pub const MUTANTS: [Mutant; 179] = [
     // The member that raised the alarm refuses commands in the log, long after it has room again.
     row(Bug::AlarmNotReplicated, "A3", 19, "an alarm is not replicated"),
     // Members have different quotas, so one member skips a write that the others apply.
-    row(Bug::QuotaInApply, "R5", 19, "each member checks its own quota when it applies an entry"),
+    row(Bug::QuotaInApply, "R5", 1_000_000_000_019, "each member checks its own quota when it applies an entry"),
     // A follower that was behind differs from the others.
     row(Bug::SnapshotWithoutTable, "R5", 3, "a snapshot lacks the table of keys with a lease"),
     // Watchers resume on members that are behind. It imitates
@@ -161,7 +161,7 @@ pub const MUTANTS: [Mutant; 179] = [
     // A connection has several open calls.
     row(Bug::AnswerOnOtherStream, "H1", 1, "an answer is sent on the newest stream"),
     // A watcher that was slow gets nothing more.
-    row(Bug::FullStreamNotResumed, "V5", 11, "a stream that was full is not told that it can go on"),
+    row(Bug::FullStreamNotResumed, "V5", 1_000_000_000_011, "a stream that was full is not told that it can go on"),
     // Connections break with open calls. At the end of a run, the server must hold no calls.
     row(Bug::CallsLeftBehind, "H3", 4, "a connection that ends leaves its calls open"),
     // Members have several edges, whose turns come later than the driver's.
@@ -196,7 +196,7 @@ pub const MUTANTS: [Mutant; 179] = [
     // A user who logs in after a restart is refused at once.
     row(Bug::FirstTokensVoid, "A7", 7, "tokens from the first log entries after a member's start are void"),
     // The next list has an old value of another key in that piece.
-    row(Bug::ListPieceMistaken, "K1", 1_000_000_000_003, "a cached piece of a list is identified by its first change alone"),
+    row(Bug::ListPieceMistaken, "K1", 4_000_000_000_003, "a cached piece of a list is identified by its first change alone"),
     // The simulated disk checks durability at each superblock write. In most seeds a piece has one
     // or two pages, so many files end with a full piece.
     row(Bug::WholePieceNotSynced, "D1", 3, "a file that ends with a full piece is not synced"),
@@ -204,15 +204,15 @@ pub const MUTANTS: [Mutant; 179] = [
     row(Bug::RefusedWriteCounted, "R6", 1_000_000_000_011, "a log write that a full disk has refused counts as done"),
     // A member comes back with an older copy of its disk, which has entries that were never
     // committed. Heartbeats commit them.
-    row(Bug::LogNotCompared, "R2", 40_000_000_000_531, "a leader trusts a follower's log that it has not compared"),
+    row(Bug::LogNotCompared, "R2", 44_000_000_000_531, "a leader trusts a follower's log that it has not compared"),
     // A deposed leader gets an old request again, and late answers to that request's first
     // heartbeat round. These answers confirm reads that came in between.
     row(Bug::ReadIndexTwice, "K1", 2_000_000_000_125, "a request for a read index counts each time that it arrives"),
     // The leader dies right after telling the member of its lost entries, and the third member
     // lacks them too.
-    row(Bug::VoteDespiteLostEntry, "R7", 259_000_000_000_327, "a member that has lost acknowledged entries votes for a candidate that lacks them, too"),
+    row(Bug::VoteDespiteLostEntry, "R7", 307_000_000_000_327, "a member that has lost acknowledged entries votes for a candidate that lacks them, too"),
     // Long lists are read in pieces while the state changes.
-    row(Bug::LeaseListAtNewestRevision, "K9", 1_000_000_000_052, "a list of leases, or of a lease's keys, names the newest revision"),
+    row(Bug::LeaseListAtNewestRevision, "K9", 4_000_000_000_052, "a list of leases, or of a lease's keys, names the newest revision"),
     // All members agree, but the model computes its own hash of the same revisions.
     row(Bug::HashInverted, "K7", 0, "all bits of HashKV are inverted"),
     // The member that answers still has the rows of deleted keys.
@@ -232,7 +232,7 @@ pub const MUTANTS: [Mutant; 179] = [
     row(Bug::RemainingTimeTooShort, "L9", 0, "the time left of a lease is reported too low, by three seconds"),
     // All clients use one id. When its lease is about to expire, one client revokes it and others
     // grant it again.
-    row(Bug::ExpiryHitsNewLease, "L10", 3_000_000_000_437, "an expiry also ends a newer lease with the same id"),
+    row(Bug::ExpiryHitsNewLease, "L10", 12_000_000_000_437, "an expiry also ends a newer lease with the same id"),
     // Members carry out requests that cross their quota.
     row(Bug::QuotaIgnored, "A3", 19, "the quota refuses nothing"),
     // Clients send a progress request every second once the faults have stopped.
@@ -240,7 +240,7 @@ pub const MUTANTS: [Mutant; 179] = [
     // Nobody renews the leases once the clients stop sending requests.
     row(Bug::LeasesExpireLate, "L2", 3, "leases expire five seconds late"),
     // Compactions have made room, and the alarm is still raised at the end.
-    row(Bug::AlarmNotCleared, "A3", 92, "an alarm stays when there is room again"),
+    row(Bug::AlarmNotCleared, "A3", 1_000_000_000_092, "an alarm stays when there is room again"),
     // The same member has answered a write in a later term.
     row(Bug::ReadsInOldTerm, "K2", 0, "reads are answered with the term of the member's start"),
     // A small socket buffer is full in the middle of an answer, and the client decrypts some bytes
@@ -249,28 +249,28 @@ pub const MUTANTS: [Mutant; 179] = [
     // RangeStream returns the pairs in key order, while Range sorts them.
     row(Bug::SortTargetIgnored, "K3", 1, "RangeStream ignores a sort target that comes without a sort order"),
     // An entry has several changes, and the revision of the first one is restored.
-    row(Bug::RestoreGoesTooFar, "B1", 1_000_000_000_013, "a restore applies the whole log entry that contains the wanted revision"),
+    row(Bug::RestoreGoesTooFar, "B1", 2_000_000_000_013, "a restore applies the whole log entry that contains the wanted revision"),
     // A byte of a value changes in an object, and the restored value is wrong.
     row(Bug::ArchiveChecksumsIgnored, "B2", 10_000_000_000_060, "the checksums of archived pieces of the log are not checked"),
     // One request fails, and at the end of the run the archive lacks the last entries.
-    row(Bug::ArchiveGivesUp, "B3", 1_000_000_000_004, "after a failure, nothing more is archived"),
+    row(Bug::ArchiveGivesUp, "B3", 5, "after a failure, nothing more is archived"),
     // It deletes a snapshot that is needed for a moment of the last 40 seconds.
     row(Bug::ArchiveKeepsTooLittle, "B4", 3, "the archive keeps its objects for a quarter of the promised time"),
     // The follower has already proposed the command again.
-    row(Bug::ProposalTermIgnored, "R9", 13_000_000_000_082, "a leader takes a forwarded proposal of an earlier term"),
+    row(Bug::ProposalTermIgnored, "R9", 47_000_000_000_082, "a leader takes a forwarded proposal of an earlier term"),
     // The command was committed while the member was cut off, and the snapshot contains it.
     row(Bug::ProposedAgainAfterSnapshot, "R9", 2_000_000_000_010, "a command is proposed again after a snapshot that may contain it"),
     // A member restarts with a lease or a member that the log has removed.
-    row(Bug::ChangeNotSaved, "R6", 3_000_000_000_001, "a checkpoint that saves the changes of the index forgets the removals"),
+    row(Bug::ChangeNotSaved, "R6", 4_000_000_000_001, "a checkpoint that saves the changes of the index forgets the removals"),
     // A snapshot for the archive is still being read, and needs a block of that file.
-    row(Bug::FileRemovedUnderReader, "B3", 84_000_000_000_189, "a file whose space is reclaimed is removed while it still has readers"),
+    row(Bug::FileRemovedUnderReader, "B3", 94_000_000_000_189, "a file whose space is reclaimed is removed while it still has readers"),
     // A read does not find its record in the block, and answers that the data is corrupt.
     row(Bug::BlockOfOtherFile, "A2", 0, "the cache does not tell apart blocks of different files"),
     // The member crashes soon afterwards, loses that file, and starts without the entries.
-    row(Bug::SegmentNotWitnessed, "D2", 16_000_000_000_011, "batches in a new segment are acknowledged before the witness names it"),
+    row(Bug::SegmentNotWitnessed, "D2", 13, "batches in a new segment are acknowledged before the witness names it"),
     // The end of the newest file is zeroed, and the member starts without entries that are seconds
     // old.
-    row(Bug::EndNotWitnessed, "D2", 268_000_000_000_224, "the witness is written only for a new segment"),
+    row(Bug::EndNotWitnessed, "D2", 314_000_000_000_224, "the witness is written only for a new segment"),
     // All files of the log are removed before the first checkpoint.
     row(Bug::LostLogBegunAnew, "D2", 30_000_000_000_004, "a member without a log and a checkpoint begins a new log"),
     // The voter runs on an old copy of its disk, and serves although its cluster dials it.
@@ -294,14 +294,14 @@ pub const MUTANTS: [Mutant; 179] = [
     row(Bug::IdleEdgeKeepsFiles, "E2", 1, "a checkpoint does not wake an idle edge"),
     // Two edges check their mailboxes between two steps of the router, in the turn in which the
     // term changes.
-    row(Bug::TermNotStaged, "E1", 8_000_000_000_009, "the edges learn a new term one after the other"),
+    row(Bug::TermNotStaged, "E1", 15_000_000_000_009, "the edges learn a new term one after the other"),
     // A member that catches up applies entries faster than its checkpoints save them.
     row(Bug::AppliedBeyondUnsavedLimit, "U1", 9, "entries are applied although the unsaved records have reached their limit"),
     // The member counts too few bytes, and applies entries beyond the limit.
     row(Bug::LaterRecordsCountAsSaved, "U1", 9, "records that were applied during a checkpoint count as saved by it"),
     // A member applies an entry late, and a restore to a time lacks a write that was answered
     // before.
-    row(Bug::EntriesUndated, "B1", 48_000_000_000_007, "an entry is dated when a member applies it"),
+    row(Bug::EntriesUndated, "B1", 67_000_000_000_007, "an entry is dated when a member applies it"),
     // A copy of the archive lacks the last writes, but accepts a restore to their time.
     row(Bug::TimePastEndRestored, "B1", 3, "a time after the end of the archive is restored"),
     // The wall clock is right again, and a restore to a later time is refused.
@@ -321,11 +321,11 @@ pub const MUTANTS: [Mutant; 179] = [
     // The archive is emptied and begins again, but the metric stays 0.
     row(Bug::GapNotCounted, "B6", 37, "a gap in the archive is not counted"),
     // A copy of the disk loses its newest segment, and starts as if the log had ended before it.
-    row(Bug::DamagedLogCut, "D2", 5_000_000_000_002, "a damaged log is cut, and the lost entries are forgotten"),
+    row(Bug::DamagedLogCut, "D2", 6_000_000_000_002, "a damaged log is cut, and the lost entries are forgotten"),
     // One follower lags, the other loses the end of its log, and the leader crashes.
-    row(Bug::ShortLogVotes, "D3", 41_000_000_000_002, "a member with a damaged log votes as its short log allows"),
+    row(Bug::ShortLogVotes, "D3", 54_000_000_000_002, "a member with a damaged log votes as its short log allows"),
     // A member with damage that it has not found yet sends a snapshot.
-    row(Bug::DamagedBlockSent, "D4", 7_000_000_000_002, "a snapshot is sent without verifying its blocks"),
+    row(Bug::DamagedBlockSent, "D4", 8_000_000_000_002, "a snapshot is sent without verifying its blocks"),
     // A start from a copy of the disk still cannot read the block.
     row(Bug::DamagedFileKept, "D5", 5, "a value file whose records were fetched is never written anew"),
     // The log submits the next batch.
@@ -335,7 +335,7 @@ pub const MUTANTS: [Mutant; 179] = [
     // A member crashes soon after a vote, and a copy of its disk loses the newest segment.
     row(Bug::VoteNotWitnessed, "D2", 6_000_000_000_023, "a vote is sent before the witness has it"),
     // The power fails after the files of a damaged log are removed.
-    row(Bug::UnfinishedRebuildIgnored, "D7", 58_000_000_000_018, "a start does not finish the rebuild of a log that an earlier start has begun"),
+    row(Bug::UnfinishedRebuildIgnored, "D7", 19, "a start does not finish the rebuild of a log that an earlier start has begun"),
     // A flood of writes is proposed in full before the single write of another client.
     row(Bug::WriteWindowIgnored, "F1", 3, "all writes go to the driver at once"),
     // A write to another key prefix waits behind a flood of writes on its connection.
@@ -356,7 +356,7 @@ pub const MUTANTS: [Mutant; 179] = [
     // A lease expires under a Holdfast leader. The entry would crash each etcd.
     row(Bug::OwnRequestSentToEtcd, "T1", 4_000_000_000_000, "the expiry of a lease goes to etcd as a request that etcd does not know"),
     // A run ends with Holdfast leading a cluster that still uses etcd's log, and leases are left (L2).
-    row(Bug::MixedLeaderKeepsLeases, "T3", 1_000_000_000_008, "the leader of a mixed cluster revokes no leases"),
+    row(Bug::MixedLeaderKeepsLeases, "T3", 4_000_000_000_008, "the leader of a mixed cluster revokes no leases"),
     // In the log, the addition of an etcd comes just before the switch to Holdfast's own format.
     row(Bug::SwitchIgnoresMembers, "T2", 33_000_000_000_007, "the switch takes effect although the members have changed"),
     // A single member is rolled back, and its log grows past the archive's end while the object
