@@ -3,7 +3,7 @@
 //!
 //! Law: when the leader changes, values may be left out, but never the newest one. Without a leader
 //! the call waits and sends nothing. If a read is refused, or a compaction cancels the watch, the
-//! call ends without an error, as in etcd. The loss of the permission ends it with that error.
+//! call ends without an error, as in etcd. A lost permission ends it with `PermissionDenied`.
 
 use bytes::Bytes;
 use holdfast_core::api::key_range::KeyRange;
