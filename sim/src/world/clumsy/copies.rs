@@ -283,8 +283,10 @@ fn start(site: &mut Site, at: usize, backup: &Backup, may_need_consent: bool) {
         let started = site.try_start_as(at, member_id(at), &[]);
         if disk.is_cut() || attempt < 2 && started.is_ok() && site.rng.chance(30) {
             let pause = Duration::from_micros(site.rng.below(5_000));
-            disk.cut_after(u64::MAX);
-            site.run_for(if disk.is_cut() { Duration::ZERO } else { pause });
+            if !disk.is_cut() {
+                disk.cut_after(u64::MAX);
+                site.run_for(pause);
+            }
             site.machines[at].process = None;
             site.close_broken_links();
             disk.crash();
