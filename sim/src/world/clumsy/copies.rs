@@ -13,15 +13,17 @@
 //! Worked example: the tool copies a segment, the member writes 30 more batches, and the tool copies
 //! `wal/end`. The copy starts without these batches.
 
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use holdfast_core::api::status::Role;
-use holdfast_core::store::FaultKind;
+use holdfast_core::store::{FaultKind, View};
 use holdfast_storage::disk::{BLOCK, Disk, FileName};
 
-use super::site::Site;
+use super::site::{Process, Site};
 use crate::config::member_id;
 use crate::hardware::disk::damage::Damage;
+use crate::laws::state_comparison::all_keys;
 
 /// The time in which members must serve after their start.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -245,6 +247,17 @@ fn is_at_rest(files: &[(FileName, u64)]) -> bool {
     manifests.count() == 1
 }
 
+/// The revision does not tell this number, because a start from a copy raises it.
+fn keys_in_checkpoint(process: &Process) -> usize {
+    let (engine, mut keys) = (process.driver.engine(), 0);
+    let saved = engine.checkpoint().1.revision;
+    engine.snapshot().scan(&all_keys(), &mut |_, row| {
+        keys += usize::from(row.created <= saved);
+        ControlFlow::Continue(())
+    });
+    keys
+}
+
 /// Stops a member, and unpacks a backup with at most `keys` keys onto its disk. Returns the files left
 /// from a checkpoint with more keys, but only synced ones: a power failure may change the others.
 fn put_back(
@@ -254,7 +267,7 @@ fn put_back(
     placing: Placing,
     keys: usize,
 ) -> Vec<(FileName, Vec<u8>)> {
-    let saved = site.process(at).map_or(0, |it| it.driver.engine().checkpoint().1.revision.0 - 1);
+    let saved = site.process(at).map_or(0, keys_in_checkpoint);
     if site.rng.chance(50) {
         site.stop_in_order(at);
     }
@@ -263,7 +276,7 @@ fn put_back(
     let disk = site.machines[at].slot.disk.clone();
     let is_left = |file: &FileName| {
         let is_sealed = [".manifest", ".values"].iter().any(|end| file.name().ends_with(end));
-        saved > keys as i64 && is_sealed && backup.files.iter().all(|(own, _)| own != file)
+        saved > keys && is_sealed && backup.files.iter().all(|(own, _)| own != file)
     };
     let left = disk.files().into_iter().filter(|(file, _)| is_left(file) && disk.is_synced(file));
     let leftovers = left.map(|(file, _)| (file.clone(), disk.content(&file))).collect();
