@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use holdfast_client::client::Queue;
 use pb::watch_request::RequestUnion;
 use pb::{KvClient, LeaseClient, MaintenanceClient, WatchClient};
 use tonic::transport::Channel;
@@ -134,10 +135,21 @@ async fn an_expired_token_ends_no_stream() {
     let bob = log_in(&channel, "bob", "b").await.expect("the right password");
     let (mut watched, mut observed) =
         (watch(&channel, &bob, &["a"]).await, observe(&channel, &bob).await);
+    let (renew, renewals) = tokio::sync::mpsc::channel(1);
+    let renew = || renew.try_send(pb::LeaseKeepAliveRequest { id: 7 }).expect("there is room");
+    renew();
+    let renewals = with(&bob, Queue(renewals));
+    let renewed = LeaseClient::new(channel.clone()).lease_keep_alive(renewals).await;
+    let mut renewed = renewed.expect("opens").into_inner();
+    next(&mut renewed).await;
     tokio::time::sleep(Duration::from_millis(3_500)).await;
     let read = KvClient::new(channel).range(with(&bob, get("a"))).await;
     refused(read, Code::Unauthenticated, "etcdserver: invalid auth token");
     as_root(&server, &["role add other", "put a 1", "put b/2 second", "del b/1"]);
     assert_eq!(next(&mut watched).await.events.len(), 1);
     assert_eq!(next(&mut observed).await.kv.expect("somebody leads").value, "second");
+    renew();
+    assert_eq!(next(&mut renewed).await.id, 7);
+    as_root(&server, &["user delete bob"]);
+    assert_eq!(renewed.message().await.expect_err("its user is gone").code(), Code::Unavailable);
 }
