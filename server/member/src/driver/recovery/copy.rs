@@ -127,7 +127,7 @@ impl Opening<'_> {
     fn resume_copy(&self, file: &(FileName, u64)) -> Result<Option<RecoveryNote>, Fault> {
         let Some(states) = self.states() else { return Ok(None) };
         let after = states.checkpoint().at;
-        let left = Salvage::load(&**self.disk, file, after)?;
+        let left = self.load(file, after)?;
         let Some(left) = left.filter(|left| left.is_copy) else { return Ok(None) };
         states.forget_others()?;
         let last = left.entries.last().map_or(after, |entry| entry.at);

@@ -108,14 +108,13 @@ impl Opening<'_> {
 
     /// Makes the log from `data/new-log`, if that file exists.
     pub(super) fn finish_rebuild(&mut self, after: Position) -> Result<(), Fault> {
-        let disk = &**self.disk;
         if let Some(file) = self.find(Salvage::unfinished_file()) {
             let cause = "it is damaged, and the log was being made anew from it";
             let cause = format!("{cause}. {VOTE_IS_LOST}");
             let unreadable = || {
                 Fault::of(FaultKind::LostVote, "cannot recover the log", file.0.to_string(), cause)
             };
-            self.rebuild(&Salvage::load(disk, file, after)?.ok_or_else(unreadable)?, after)?;
+            self.rebuild(&self.load(file, after)?.ok_or_else(unreadable)?, after)?;
         }
         Ok(())
     }
@@ -124,7 +123,7 @@ impl Opening<'_> {
     /// still ends before it. A forced start discards it.
     fn named_tail(&self, last: Position, term: Term) -> Result<Option<Position>, Fault> {
         let Some(file) = self.find(Salvage::named_tail_file()) else { return Ok(None) };
-        let saved = Salvage::load(&**self.disk, file, Position::default())?;
+        let saved = self.load(file, Position::default())?;
         let tail = saved.map_or(Some(Position { term, index: UNKNOWN_END }), |saved| saved.tail);
         let tail = tail.filter(|tail| *tail > last);
         if tail.is_none() || self.is_forced {
@@ -212,7 +211,23 @@ impl Opening<'_> {
         let Some(file) = self.find(Salvage::file()) else { return Ok(None) };
         let unknown =
             Salvage { tail: Some(Position { term, index: UNKNOWN_END }), ..Salvage::default() };
-        Ok(Salvage::load(&**self.disk, file, after)?.or(Some(unknown)))
+        Ok(self.load(file, after)?.or(Some(unknown)))
+    }
+
+    /// Reads the rest of a log that an earlier run has saved. `None` if it is damaged (law 2).
+    pub(super) fn load(
+        &self,
+        file: &(FileName, u64),
+        after: Position,
+    ) -> Result<Option<Salvage>, Fault> {
+        let left = Salvage::load(&**self.disk, file, after)?;
+        if left.is_none()
+            && let Err(error) = self.disk.read(&file.0, 0, &mut [0])
+            && !shows_damage(&error)
+        {
+            return Err(Fault::disk("cannot read the log", file.0.to_string(), error));
+        }
+        Ok(left)
     }
 
     /// Whether another member may exist now. The checkpoint may be older than changes of the members, so
@@ -275,9 +290,36 @@ fn continues(left: &Salvage, at: Position) -> bool {
 #[cfg(test)]
 mod tests {
     use holdfast_core::entry::Entry;
+    use holdfast_core::id::{ClusterId, Incarnation, MemberId};
     use holdfast_core::message::repair::Fragment;
+    use holdfast_storage::disk::FileDisk;
 
     use super::*;
+
+    #[test]
+    fn a_record_of_lost_entries_that_cannot_be_opened_is_no_damage() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let disk = FileDisk::open_with(folder.path(), Default::default()).expect("opens");
+        let disk: Arc<dyn Disk> = Arc::new(disk);
+        disk.perform(DiskOp::Create { file: Salvage::file(), len: 8192 }).expect("is created");
+        let (cluster, member, incarnation) = (ClusterId(1), MemberId(1), Incarnation(1));
+        let log = (WalIdentity { cluster, member, incarnation, boot: 0 }, WalOptions::default());
+        let tail = |disk: &Arc<dyn Disk>| {
+            let files = vec![(Salvage::file(), 8192)];
+            let opening = Opening { disk, files, log, is_forced: false };
+            opening.earlier_loss(Position::default(), Term(1)).map(|lost| lost?.tail)
+        };
+        assert_eq!(tail(&disk), Ok(Some(Position { term: Term(1), index: UNKNOWN_END })));
+
+        // Root may open any file, so a link to itself stands for a missing permission.
+        drop(disk);
+        let path = folder.path().join(Salvage::file().to_string());
+        std::fs::remove_file(&path).expect("exists");
+        std::os::unix::fs::symlink(&path, &path).expect("is linked");
+        let disk = FileDisk::open_with(folder.path(), Default::default()).expect("opens");
+        let fault = tail(&(Arc::new(disk) as _)).expect_err("the start is refused");
+        assert!(matches!(fault.kind, FaultKind::Disk(_)), "{fault}");
+    }
 
     #[test]
     fn a_log_with_losses_continues_a_state_only_with_a_known_end_and_the_next_entry() {
