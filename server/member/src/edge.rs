@@ -515,6 +515,10 @@ impl Edge {
         self.access.lasting(by)
     }
 
+    pub(crate) fn current_user(&mut self, by: &Credential) -> Option<Credential> {
+        self.access.current_user(by)
+    }
+
     /// The users who were or may have been deleted since the last call.
     pub(crate) fn take_gone_users(&mut self) -> BTreeSet<Bytes> {
         std::mem::take(&mut self.gone_users)

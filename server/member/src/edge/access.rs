@@ -146,6 +146,14 @@ impl Access {
         }
     }
 
+    /// As [`Access::lasting`], but `None` unless `by` is a valid token that is up to date. A JWT from
+    /// before a change of the users may be that of an old password.
+    pub(super) fn current_user(&mut self, by: &Credential) -> Option<Credential> {
+        let Credential::Token(_) = by else { return None };
+        let who = self.identify(by).ok().filter(|who| !who.user.is_empty())?;
+        (who.auth_revision >= self.state().revision).then_some(Credential::User(who.user))
+    }
+
     /// The caller's name for reports, if it is known without verifying a token. A certificate gives
     /// a name even while authentication is off.
     pub(super) fn name_of(&self, by: &Credential) -> Bytes {

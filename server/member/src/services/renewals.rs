@@ -7,7 +7,7 @@
 //!     success, unless a renewal is refused.
 //!  4. A timeout ends the stream without waiting for later renewals. They may be stuck as well, and
 //!     the client needs a new stream to keep its other leases.
-//!  5. After its first answer a stream goes on as its token's user, also when the token ends.
+//!  5. A stream whose token was once valid and up to date goes on as its user when the token ends.
 //!
 //! Worked example: a client renews the leases 1 and 2, and may not renew 2. It gets the answer for
 //! lease 1, then the stream ends with the refusal.
@@ -28,7 +28,6 @@ pub(super) struct RenewalStream {
     given: Credential,
     /// The user of `given`, as soon as it is known. Until then `given` itself.
     pub by: Credential,
-    has_answered: bool,
     unanswered: usize,
     /// Whether the edge has refused the last renewal at once. The refusal is delivered later, like
     /// any answer.
@@ -41,7 +40,6 @@ pub(super) fn begin(caller: Caller, context: &mut CallContext) {
     let renewals = RenewalStream {
         given: caller.by.clone(),
         by: caller.by,
-        has_answered: false,
         unanswered: 0,
         is_refused: false,
         ending: None,
@@ -69,13 +67,11 @@ pub(super) fn renew(stream: StreamId, message: &Bytes, context: &mut CallContext
 /// The credential for the next renewal (law 5). `None` if the stream takes no more.
 fn renewer(stream: StreamId, context: &mut CallContext) -> Option<Credential> {
     let given = state(stream, context)?.given.clone();
-    // This also prolongs a simple token, which the client may need for other calls.
-    let user = context.edge.lasting(&given);
+    let user = context.edge.current_user(&given);
     let renewals = state(stream, context).filter(|it| !it.is_refused && it.ending.is_none())?;
-    if user != given {
-        renewals.by = user;
-    }
-    Some(if renewals.has_answered { renewals.by.clone() } else { given })
+    let Some(user) = user else { return Some(renewals.by.clone()) };
+    renewals.by = user;
+    Some(given)
 }
 
 pub(super) fn answer(stream: StreamId, answered: Answered, context: &mut CallContext) {
@@ -83,7 +79,6 @@ pub(super) fn answer(stream: StreamId, answered: Answered, context: &mut CallCon
     renewals.unanswered = renewals.unanswered.saturating_sub(1);
     match answered {
         Ok(answer) => {
-            renewals.has_answered = true;
             let message = context.codec.encode_answer(&answer);
             context.send(stream, message, false);
             end_if_answered(stream, context);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use holdfast_border::report::{Addition, Question};
+use holdfast_client::client::Queue;
 use holdfast_net::proto::stub::Raw;
 use pb::watch_request::RequestUnion;
 use pb::{AuthClient, KvClient, LeaseClient, MaintenanceClient, WatchClient};
@@ -284,7 +285,10 @@ async fn signed_tokens_become_invalid_when_users_change() {
     let mut kv = server.kv().await;
     let bob = log_in(&channel, "bob", "b").await.expect("the right password");
     assert_eq!(bob.split('.').count(), 3, "{bob}");
-    kv.put(with(&bob, put("a", "1"))).await.expect("bob may");
+    let mut leases = pb::LeaseClient::new(channel.clone());
+    let grant = pb::LeaseGrantRequest { id: 7, ttl: 600 };
+    leases.lease_grant(with(&bob, grant)).await.expect("bob may");
+    kv.put(with(&bob, pb::PutRequest { lease: 7, ..put("a", "1") })).await.expect("bob may");
     let root = log_in(&channel, "root", "r").await.expect("the right password");
     let mut auth = AuthClient::new(channel.clone());
     let add = pb::AuthRoleAddRequest { name: "other".into() };
@@ -292,6 +296,15 @@ async fn signed_tokens_become_invalid_when_users_change() {
     let old = "etcdserver: revision of auth store is old";
     refused(kv.put(with(&bob, put("a", "1"))).await, Code::InvalidArgument, old);
     refused(kv.range(with(&bob, get("a"))).await, Code::InvalidArgument, old);
+    // The renewal of a missing lease needs no permission, so it must not admit the stream's next one.
+    let (renewals, queue) = tokio::sync::mpsc::channel(1);
+    let renew = |id| renewals.try_send(pb::LeaseKeepAliveRequest { id }).expect("there is room");
+    renew(8);
+    let answers = leases.lease_keep_alive(with(&bob, Queue(queue))).await;
+    let mut answers = answers.expect("opens").into_inner();
+    answers.message().await.expect("the lease is missing");
+    renew(7);
+    refused(answers.message().await, Code::InvalidArgument, old);
     let bob = log_in(&channel, "bob", "b").await.expect("the right password");
     kv.range(with(&bob, get("a"))).await.expect("bob may");
     let mut damaged = bob.into_bytes();
