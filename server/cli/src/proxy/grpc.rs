@@ -26,6 +26,7 @@ mod members;
 mod options;
 mod pages;
 mod reads;
+mod renewal_call;
 mod renewals;
 mod space;
 mod upstream;

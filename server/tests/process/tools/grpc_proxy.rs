@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use holdfast_cli::ctl::from_flags;
+use holdfast_client::client::Queue;
 use holdfast_client::keeper::{Keeper, Renewal};
 use holdfast_client::watches::Watches;
 use holdfast_jepsen::client;
@@ -24,6 +25,7 @@ use crate::api::streams::{Watching, watch};
 use crate::cluster::members::requiring;
 use crate::proto::{etcdserverpb as pb, v3electionpb as epb, v3lockpb as lpb};
 use crate::rig::{self, Server, get, has_all, http_get, put, refused, run};
+use crate::security::users::{log_in, populate, with};
 use crate::tools::proxies::Proxy;
 
 const PATIENCE: Duration = Duration::from_secs(40);
@@ -189,6 +191,13 @@ async fn a_lease_does_not_lead_out_of_a_namespace() {
         let well = ["1", "2", "3", "4"].map(|id| ctl(&proxy, &[args, &[id]].concat()).1);
         assert_eq!(well, [true, true, true, false], "{args:?}");
     }
+    let renewals = [foreign, own].map(|id| pb::LeaseKeepAliveRequest { id });
+    let answers = leases.lease_keep_alive(tokio_stream::iter(renewals)).await;
+    let (mut answers, mut alive) = (answers.expect("it opens").into_inner(), BTreeSet::new());
+    while let Some(answer) = answers.message().await.expect("a foreign lease ends no call") {
+        alive.insert((answer.id, answer.ttl > 0));
+    }
+    assert_eq!(alive, BTreeSet::from([(foreign, false), (own, true)]));
     let listed = leases.lease_leases(pb::LeaseLeasesRequest {}).await.expect("is listed");
     let listed: BTreeSet<i64> = listed.into_inner().leases.iter().map(|lease| lease.id).collect();
     assert_eq!(listed, BTreeSet::from([empty, own, shared]));
@@ -350,6 +359,31 @@ async fn watches_and_renewals_go_on_after_their_token_has_become_invalid() {
 
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
+async fn an_open_call_renews_leases_until_its_user_is_deleted() {
+    let server = Server::start("proxy-expiry", &["--bcrypt-cost=4", "--auth-token-ttl=3"]).await;
+    let proxy = started("proxy-expiry-front", &server, &[]).await;
+    populate(&server.channel().await).await;
+    let channel = client::channel(&proxy.cluster.layout.client_url(0)).await.expect("it listens");
+    let bob = log_in(&channel, "bob", "b").await.expect("the right password");
+    let (renewals, queue) = tokio::sync::mpsc::channel(1);
+    let renew = || renewals.try_send(pb::LeaseKeepAliveRequest { id: 7 }).expect("there is room");
+    renew();
+    let answers =
+        LeaseClient::new(channel.clone()).lease_keep_alive(with(&bob, Queue(queue))).await;
+    let mut answers = answers.expect("it opens").into_inner();
+    answers.message().await.expect("the token is valid");
+    sleep(Duration::from_millis(3_500)).await;
+    let read = KvClient::new(channel).range(with(&bob, get("a"))).await;
+    refused(read, Code::Unauthenticated, "etcdserver: invalid auth token");
+    renew();
+    assert!(answers.message().await.expect("the call outlasts its token").is_some());
+    rig::ctl(&server, &["user", "delete", "bob", "--user=root:r"]);
+    renew();
+    refused(answers.message().await, Code::Unauthenticated, "etcdserver: invalid auth token");
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn clients_without_a_login_lose_their_access_when_authentication_begins() {
     let server = Server::start("proxy-decides", &["--bcrypt-cost=4"]).await;
     let proxy = started("proxy-decides-front", &server, &[]).await;
@@ -371,6 +405,8 @@ async fn clients_without_a_login_lose_their_access_when_authentication_begins() 
     let mut kv = KvClient::new(channel.clone());
     let cached = pb::RangeRequest { serializable: true, ..get("a/1") };
     kv.range(cached.clone()).await.expect("is read");
+    rig::ctl(&server, &["put", "other", "1"]);
+    rig::ctl(&server, &["compact", "3"]);
 
     let enabled =
         AuthClient::new(server.channel().await).auth_enable(pb::AuthEnableRequest {}).await;
@@ -381,6 +417,9 @@ async fn clients_without_a_login_lose_their_access_when_authentication_begins() 
     assert_eq!((refusal.canceled, &refusal.cancel_reason[..]), (true, reason));
     rig::ctl(&server, &["put", "a/1", "2", "--user=root:pw"]);
     idle.ask(RequestUnion::CreateRequest(watch("b", 0))).await;
+    let progress = timeout(PATIENCE, old.responses.message()).await.expect("in time");
+    let header = progress.expect("no error").and_then(|it| it.header);
+    assert_eq!(header.map(|it| it.revision), Some(3), "the client can resume after the compaction");
     for mut watching in [idle, old] {
         let end = timeout(PATIENCE, watching.responses.message()).await.expect("in time");
         assert_eq!(end.map_err(|status| status.code()), Err(Code::Unavailable));

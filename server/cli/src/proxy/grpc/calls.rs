@@ -36,6 +36,7 @@ use tonic::{Code, Status};
 use super::confinement::Confinement;
 use super::members::Members;
 use super::reads::{Question, Reads, Span, written_by};
+use super::renewal_call::RenewalCall;
 use super::renewals::{Lease, Renewals};
 use super::space::Space;
 use super::upstream::Upstream;
@@ -322,6 +323,8 @@ impl Proxy {
 
     async fn keep_alive(self: &Rc<Proxy>, call: &Call, line: &mut CallInput) -> Result<(), Status> {
         let (mut renewals, mut is_last) = (JoinSet::new(), false);
+        // A token may expire before the client's call ends. Only an open call at a member outlasts it.
+        let mut lasting: Option<Rc<RenewalCall>> = None;
         while !is_last || !renewals.is_empty() {
             tokio::select! {
                 biased;
@@ -340,8 +343,12 @@ impl Proxy {
                     let ask: pb::LeaseKeepAliveRequest = read(&message)?;
                     let given = call.metadata.clone();
                     let (token, requires_leader) = (given.token.clone(), given.require_leader);
+                    if token.is_some() && lasting.as_ref().is_none_or(|call| call.has_ended()) {
+                        let call = RenewalCall::open(self.upstream.clone(), metadata(&given)?);
+                        lasting = Some(Rc::new(call));
+                    }
                     let lease = Lease { id: ask.id, token, requires_leader };
-                    let request = self.clone().renew(given, ask);
+                    let request = self.clone().renew(given, lasting.clone(), ask.id);
                     renewals.spawn_local(self.renewals.clone().renew(lease, request));
                 }
             }
@@ -349,29 +356,30 @@ impl Proxy {
         Ok(())
     }
 
-    /// Renews one lease with a call of its own, so that an error affects no other lease.
+    /// Renews one lease in the `lasting` call. After a failure there it takes a call of its own, so
+    /// that an error affects no other lease.
     async fn renew(
         self: Rc<Proxy>,
         given: call::Metadata,
-        ask: pb::LeaseKeepAliveRequest,
+        lasting: Option<Rc<RenewalCall>>,
+        id: i64,
     ) -> Result<pb::LeaseKeepAliveResponse, Status> {
-        self.check_lease(&given, ask.id).await?;
-        let (method, metadata) = (Method::LeaseKeepAlive, metadata(&given)?);
+        if self.hides_lease(&given, id).await? {
+            // An error would end the client's call, and with it the renewals of its own leases.
+            let header = Some(self.watching.header());
+            return Ok(pb::LeaseKeepAliveResponse { header, id, ttl: 0 });
+        }
+        if let Some(lasting) = lasting
+            && let Ok(answer) = lasting.renew(id).await
+        {
+            return Ok(answer);
+        }
         let mut attempt = 1;
         loop {
-            let link = self.upstream.link().await?;
-            let request = tokio_stream::once(Bytes::from(ask.encode_to_vec()));
-            let answered = async {
-                let answers = link.converse(method.path(), metadata.clone(), request).await;
-                let mut answers = answers.map_err(|fault| fault.status)?;
-                let answer = answers.message().await.map_err(|status| Fault::of(status).status)?;
-                answer.ok_or_else(|| Status::unavailable("the member has ended the call"))
-            };
-            match answered.await {
-                Ok(answer) => return pb::LeaseKeepAliveResponse::decode(answer).map_err(broken),
+            match RenewalCall::open(self.upstream.clone(), metadata(&given)?).renew(id).await {
                 // Repeating a renewal does no harm.
                 Err(status) if status.code() == Code::Unavailable && attempt < 5 => attempt += 1,
-                Err(status) => return Err(status),
+                answered => return answered,
             }
             tokio::time::sleep(std::time::Duration::from_millis(50)).await;
         }

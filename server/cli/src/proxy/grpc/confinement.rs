@@ -4,7 +4,8 @@
 //!
 //! Laws:
 //!  1. A call that concerns the whole cluster is refused, unless `--namespace-allow` names its area.
-//!  2. A lease that has only keys outside the namespace is not listed, and cannot be used.
+//!  2. A lease that has only keys outside the namespace is not listed, and cannot be used. Its renewal
+//!     is answered like that of a missing lease.
 //!  3. A lease with any key outside the namespace cannot be revoked. If it also has a key inside, it
 //!     can still be renewed. Otherwise an outsider could end a lease by attaching a key to it.
 //!  4. A compaction passes only if Kubernetes' API server has announced it in the namespace. That
@@ -31,9 +32,8 @@ use holdfast_net::proto::{etcdserverpb as pb, v3electionpb as election, v3lockpb
 use pb::alarm_request::AlarmAction;
 use pb::request_op::Request;
 use prost::Message;
-use tonic::Status;
+use tonic::{Code, Status};
 
-use super::admission::is_refusal;
 use super::calls::{Proxy, broken, metadata, read};
 
 const COMPACTION: &str = "compaction";
@@ -116,7 +116,9 @@ impl Proxy {
             Reach::Nothing => Ok(()),
             Reach::Leases(ids) => {
                 for id in ids {
-                    self.check_lease(given, id).await?;
+                    if self.hides_lease(given, id).await? {
+                        return Err(foreign_lease(id));
+                    }
                 }
                 Ok(())
             }
@@ -129,18 +131,16 @@ impl Proxy {
         }
     }
 
-    /// Refuses the use of a foreign lease (law 2).
-    pub(super) async fn check_lease(&self, given: &Metadata, id: i64) -> Result<(), Status> {
+    /// Whether a lease is foreign, and so cannot be used (law 2).
+    pub(super) async fn hides_lease(&self, given: &Metadata, id: i64) -> Result<bool, Status> {
         if id == 0 || !self.confinement.hides_leases() {
-            return Ok(());
+            return Ok(false);
         }
         match self.is_foreign(given, id).await {
-            Ok(false) => Ok(()),
-            Ok(true) => Err(foreign_lease(id)),
             // The user may be allowed to write the keys without reading them. A member with users
             // checks that itself.
-            Err(status) if is_refusal(status.code()) => Ok(()),
-            Err(status) => Err(status),
+            Err(status) if status.code() == Code::PermissionDenied => Ok(false),
+            found => found,
         }
     }
 

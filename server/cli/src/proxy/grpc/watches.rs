@@ -72,6 +72,8 @@ struct Watch {
     /// The first revision whose events the client lacks.
     next: i64,
     wants_progress: bool,
+    /// Whether `next` has advanced by a report of progress that the client did not get.
+    has_untold_progress: bool,
     source: Option<SourceId>,
 }
 
@@ -193,7 +195,8 @@ impl Watches {
         };
         let kind = Rc::new(Kind { token, request: common.encode_to_vec() });
         let kind = self.kinds.get_key_value(&kind).map_or(kind.clone(), |(known, _)| known.clone());
-        self.watches.insert((stream, id), Watch { kind, next, wants_progress, source: None });
+        let watch = Watch { kind, next, wants_progress, has_untold_progress: false, source: None };
+        self.watches.insert((stream, id), watch);
         self.tell(stream, &pb::WatchResponse { watch_id: id, created: true, ..Default::default() });
         self.join((stream, id));
     }
@@ -421,7 +424,7 @@ impl Watches {
                     encode(&news.cloned().collect::<Vec<_>>())
                 }
             };
-            watch.next = newest + 1;
+            (watch.next, watch.has_untold_progress) = (newest + 1, false);
             let head = pb::WatchResponse { header: Some(*header), watch_id, ..Default::default() };
             let mut message = PayloadBuilder::sharing(BytesMut::new());
             message.extend_from_slice(&head.encode_to_vec());
@@ -444,6 +447,7 @@ impl Watches {
             if watch.next > revision + 1 {
                 continue;
             }
+            watch.has_untold_progress |= watch.next <= revision && !watch.wants_progress;
             watch.next = revision + 1;
             streams.insert(stream);
             if watch.wants_progress {
@@ -529,6 +533,17 @@ impl Watches {
     /// Removes the clients of these watches, and ends their calls.
     fn log_out(&mut self, watches: &BTreeSet<WatchId>) {
         for stream in watches.iter().map(|(stream, _)| *stream).collect::<BTreeSet<_>>() {
+            // A client resumes after its last message, and an idle one may be behind a compaction.
+            for id in self.ids_of(stream) {
+                let Watch { next, has_untold_progress: true, .. } = self.watches[&id] else {
+                    continue;
+                };
+                let header = Some(pb::ResponseHeader { revision: next - 1, ..self.header });
+                self.tell(
+                    stream,
+                    &pb::WatchResponse { header, watch_id: id.1, ..Default::default() },
+                );
+            }
             self.leave(stream);
             self.steps.push_back(Step::LogOut(stream));
         }
