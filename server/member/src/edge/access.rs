@@ -146,8 +146,8 @@ impl Access {
         }
     }
 
-    /// As [`Access::lasting`], but `None` unless `by` is a valid token that is up to date. A JWT from
-    /// before a change of the users may be that of an old password.
+    /// The user of a valid token. `None` for a JWT that is older than the last change of users or
+    /// roles, because its password may have changed since.
     pub(super) fn current_user(&mut self, by: &Credential) -> Option<Credential> {
         let Credential::Token(_) = by else { return None };
         let who = self.identify(by).ok().filter(|who| !who.user.is_empty())?;

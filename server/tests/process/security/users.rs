@@ -296,7 +296,7 @@ async fn signed_tokens_become_invalid_when_users_change() {
     let old = "etcdserver: revision of auth store is old";
     refused(kv.put(with(&bob, put("a", "1"))).await, Code::InvalidArgument, old);
     refused(kv.range(with(&bob, get("a"))).await, Code::InvalidArgument, old);
-    // The renewal of a missing lease needs no permission, so it must not admit the stream's next one.
+    // An outdated token may renew a missing lease. That must not let it renew a real one.
     let (renewals, queue) = tokio::sync::mpsc::channel(1);
     let renew = |id| renewals.try_send(pb::LeaseKeepAliveRequest { id }).expect("there is room");
     renew(8);

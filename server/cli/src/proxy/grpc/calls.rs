@@ -356,8 +356,8 @@ impl Proxy {
         Ok(())
     }
 
-    /// Renews one lease in the `lasting` call. After a failure there it takes a call of its own, so
-    /// that an error affects no other lease.
+    /// Renews one lease over `lasting`, the client's open call at a member. If that fails, the
+    /// renewal gets a new call, so that one lease's error affects no other.
     async fn renew(
         self: Rc<Proxy>,
         given: call::Metadata,

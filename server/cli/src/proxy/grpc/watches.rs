@@ -533,7 +533,7 @@ impl Watches {
     /// Removes the clients of these watches, and ends their calls.
     fn log_out(&mut self, watches: &BTreeSet<WatchId>) {
         for stream in watches.iter().map(|(stream, _)| *stream).collect::<BTreeSet<_>>() {
-            // A client resumes after its last message, and an idle one may be behind a compaction.
+            // An idle client would otherwise resume at an old revision, which may be compacted.
             for id in self.ids_of(stream) {
                 let Watch { next, has_untold_progress: true, .. } = self.watches[&id] else {
                     continue;

@@ -214,7 +214,7 @@ impl Opening<'_> {
         Ok(self.load(file, after)?.or(Some(unknown)))
     }
 
-    /// Reads the rest of a log that an earlier run has saved. `None` if it is damaged (law 2).
+    /// Reads `new-log`, `lost-entries` or `lost-tail`. `None` if the file is damaged (law 2).
     pub(super) fn load(
         &self,
         file: &(FileName, u64),
@@ -311,7 +311,7 @@ mod tests {
         };
         assert_eq!(tail(&disk), Ok(Some(Position { term: Term(1), index: UNKNOWN_END })));
 
-        // Root may open any file, so a link to itself stands for a missing permission.
+        // Root ignores permissions, so this test makes the open fail with a symlink loop.
         drop(disk);
         let path = folder.path().join(Salvage::file().to_string());
         std::fs::remove_file(&path).expect("exists");
