@@ -30,9 +30,6 @@ pub mod rows;
 pub mod stats;
 mod trials;
 
-#[doc(hidden)]
-pub use super::old_paths::in_compare::*;
-
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Instant;

@@ -3,7 +3,3 @@
 
 pub mod compare;
 pub mod loadgen;
-
-mod old_paths;
-#[doc(hidden)]
-pub use old_paths::*;

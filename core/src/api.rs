@@ -15,13 +15,7 @@ pub mod rejection;
 pub mod request;
 pub mod response;
 pub mod status;
-#[doc(hidden)]
 pub mod unread;
-#[doc(hidden)]
 pub mod withdrawal;
 
 // These paths are part of a released API.
-#[doc(hidden)]
-pub use crate::fencing::marker;
-#[doc(hidden)]
-pub use crate::support::answer_memory;

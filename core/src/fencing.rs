@@ -23,17 +23,13 @@
 //! `Fencing`. Before a turn votes or proposes, the node asks it whether the member must halt or be fenced.
 
 pub mod admission;
-#[doc(hidden)]
 pub mod advice;
 mod comparisons;
 pub(crate) mod disputes;
-#[doc(hidden)]
 pub mod findings;
-#[doc(hidden)]
 pub mod forcing;
 pub mod lineage;
 pub mod marker;
-#[doc(hidden)]
 pub mod newcomer;
 mod placement;
 pub(crate) mod proofs;

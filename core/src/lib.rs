@@ -14,18 +14,12 @@ pub mod machine;
 pub mod message;
 pub mod mvcc;
 pub mod node;
-#[doc(hidden)]
 pub mod pieces;
 pub mod raft;
 pub mod store;
 pub mod support;
-#[doc(hidden)]
 pub mod takeover;
 pub mod watch;
 
 #[doc(inline)]
 pub use support::time;
-
-mod old_paths;
-#[doc(hidden)]
-pub use old_paths::*;

@@ -55,10 +55,8 @@ pub struct Limits {
     pub unsaved_bytes_max: u64,
     /// Values that stay unsaved for this long trigger a checkpoint. Log entries and events are dropped
     /// from memory within half of this time, and unused pieces of cached lists within a fifth.
-    #[doc(hidden)]
     pub ageing_period: Duration,
     /// The minimum unsaved bytes for a checkpoint after `ageing_period`. Fewer wait longer.
-    #[doc(hidden)]
     pub aged_unsaved_bytes: u64,
     /// A checkpoint frees unreadable records once they take this many bytes on disk, or a third of
     /// the stored bytes if that is more.
@@ -119,7 +117,6 @@ pub struct Limits {
     pub answer_bytes_max: usize,
     /// The largest answer that is built as a whole. A longer one is sent in pieces of half this
     /// size, which are read as its client receives them.
-    #[doc(hidden)]
     pub whole_answer_bytes_max: usize,
     /// Bytes of lists that each edge keeps for clients that ask for the same list again.
     pub list_cache_bytes: usize,
@@ -134,7 +131,6 @@ pub struct Limits {
     pub auto_replace: bool,
     /// The difference between the id of an auto-replaced member and that of its successor. All members
     /// must use the same value. Only the simulator changes it, because it numbers its members.
-    #[doc(hidden)]
     pub successor_id_step: u64,
 }
 

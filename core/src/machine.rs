@@ -53,7 +53,6 @@ mod precheck;
 mod put;
 pub mod raise;
 pub mod rights;
-#[doc(hidden)]
 pub mod takeover;
 mod task;
 mod txn;

@@ -15,10 +15,8 @@ mod health;
 pub mod repair;
 mod space;
 
-#[doc(hidden)]
 pub use health::{HealthNote, HealthReport};
 use repair::Repair;
-#[doc(hidden)]
 pub use space::SpaceNote;
 
 /// Raft's message kinds that travel between members, numbered for the wire.
@@ -97,7 +95,6 @@ pub struct RaftMessage {
     pub context: Bytes,
     pub priority: i64,
     /// Identifies the sender's log by its content. `None` from a release before peer protocol 8.
-    #[doc(hidden)]
     pub proof: Option<Proof>,
     /// Boxed, because most messages have none, and inputs and effects are as large as a message.
     pub extension: Option<Box<Extension>>,
@@ -225,13 +222,10 @@ pub enum Message {
     /// A member fetches from its peers what its disk has lost.
     Repair(Repair),
     /// A member reports its full disk, or the leader answers whether the majority needs that member.
-    #[doc(hidden)]
     Space(SpaceNote),
     /// A member describes its log, so that the receiver can compare it with its own.
-    #[doc(hidden)]
     Summary(Summary),
     /// A member tells its peers that it cannot follow the log.
-    #[doc(hidden)]
     Health(HealthNote),
 }
 

@@ -42,8 +42,6 @@ use crate::api::rejection::Rejection;
 use crate::api::request::Range;
 use crate::id::RevSub;
 use crate::store::{Fault, Pair, Record, View};
-#[doc(hidden)]
-pub use crate::support::answer_memory;
 pub use budget::Budget;
 pub(crate) use version_search::VersionSearch;
 

@@ -97,8 +97,6 @@ pub use checkpoints::KeptLog;
 use checkpoints::unsaved::Unsaved;
 use leadership::Leadership;
 pub use leases::lessor;
-#[doc(hidden)]
-pub use leases::lessor as lease_expiry;
 use leases::{Leases, WaitingQuestion};
 use members::Members;
 use members::health::Health;
@@ -318,7 +316,7 @@ impl Node {
             Input::Checkpointed { at } => self.checkpointed(now, at, store, out),
             Input::CheckpointFailed => self.checkpoint_failed(now),
             Input::CheckpointPostponed => self.checkpoints.postponed(),
-            Input::CheckpointUnusable | Input::CheckpointWanted => self.checkpoints.want(),
+            Input::CheckpointWanted => self.checkpoints.want(),
             Input::EntriesNeeded { after } => self.checkpoints.kept_after = after,
             Input::EtcdsCaughtUp => self.leases.pace.open_window(now),
             Input::DiffersFromEtcd => self.takeover.note_difference(&mut self.raft),

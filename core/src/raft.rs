@@ -49,7 +49,6 @@ use crate::support::rng::Rng;
 use crate::time::Instant;
 use duties::{Condition, Conditions, Duty};
 
-#[doc(hidden)]
 pub mod duties;
 mod fingerprints;
 mod fitness;

@@ -28,7 +28,6 @@ use crate::api::key_range::{KeyRange, RangeEnd};
 pub use crate::api::pairs::Pair;
 use crate::id::{LeaseId, Position, RevSub, Revision};
 pub use fault::Fault;
-#[doc(hidden)]
 pub use fault::{Cause, FaultKind, SystemError};
 
 /// The newest version of a key, as the index holds it.
@@ -150,7 +149,6 @@ pub trait View {
 
     /// The key at `place`, counted from 0, among the rows of `keys` that are not tombstones. A
     /// published snapshot finds it in O(log n).
-    #[doc(hidden)]
     fn nth_key(&self, keys: &KeyRange, place: u64) -> Option<Bytes> {
         let (mut passed, mut found) = (0, None);
         self.scan(keys, &mut |key, row| {
@@ -187,13 +185,11 @@ pub trait View {
     fn record(&self, at: RevSub) -> Result<Record, Fault>;
 
     /// Like [`View::record`], for a version that a search only skips over. A large record is not cached.
-    #[doc(hidden)]
     fn passed_record(&self, at: RevSub) -> Result<Record, Fault> {
         self.record(at)
     }
 
     /// The approximate memory use of the records from [`View::resident`] on.
-    #[doc(hidden)]
     fn resident_bytes(&self) -> u64 {
         0
     }
@@ -225,7 +221,6 @@ pub trait View {
 
     /// Like [`View::pairs`], for a caller that retains the pairs itself, so that the store need not
     /// cache them.
-    #[doc(hidden)]
     fn listed_pairs(&self, at: &[RevSub], visit: &mut VisitPair<'_>) -> Result<(), Fault> {
         self.pairs(at, visit)
     }

@@ -36,9 +36,7 @@ use crate::api::key_range::KeyRange;
 use crate::api::unread::Unread;
 use crate::id::Revision;
 pub use hub::{Hub, HubCounts, HubOptions};
-#[doc(hidden)]
 pub use kept_states::SharedView;
-#[doc(hidden)]
 pub use load::EventLoad;
 
 /// Identifies an open Watch stream within its edge.
@@ -101,7 +99,6 @@ pub struct WatchResponse {
     pub events: Vec<WatchEvent>,
     /// A placeholder for the events of one revision that is too long for a response. Set only on
     /// streams with [`Hub::send_in_pieces`].
-    #[doc(hidden)]
     pub unread: Option<Box<Unread>>,
 }
 

@@ -35,7 +35,6 @@
 mod authority;
 mod cluster;
 mod error;
-#[doc(hidden)]
 pub mod etcd;
 mod folder;
 mod https;
@@ -55,7 +54,6 @@ pub use authority::{Authority, Issued};
 pub use cluster::Cluster;
 pub use error::Error;
 pub use folder::Folder;
-#[doc(hidden)]
 pub use https::Https;
 pub use layout::{Layout, Scheme, free_port};
 pub(crate) use member_access::channel as open_channel;

@@ -13,19 +13,12 @@ pub mod client;
 pub mod command_line;
 pub mod dice;
 pub mod faults;
-#[doc(hidden)]
 pub mod files;
 pub mod harness;
 pub mod kill;
-#[doc(hidden)]
 pub mod power;
 pub mod sweep;
-#[doc(hidden)]
 pub mod takeover;
 pub mod twin;
 
 pub use holdfast_net::proto;
-
-mod old_paths;
-#[doc(hidden)]
-pub use old_paths::*;

@@ -20,7 +20,6 @@ pub struct StreamId(pub u64);
 /// Identifies a client's connection within its worker thread. The default value stands for calls
 /// that the member itself makes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-#[doc(hidden)]
 pub struct ConnectionId {
     /// The connection's number within its worker, from 1.
     pub number: u64,
@@ -243,7 +242,6 @@ pub enum Reply {
         last: bool,
     },
     /// The next bytes of a long message. No other message of the call comes between its parts.
-    #[doc(hidden)]
     Part {
         stream: StreamId,
         part: Payload,

@@ -18,7 +18,6 @@
 
 mod ceiling;
 mod connection;
-#[doc(hidden)]
 pub mod http_requests;
 mod loop_timer;
 mod pools;
@@ -45,10 +44,8 @@ use connection::Task;
 use http_requests::{HttpRequest, HttpRequests, HttpServer};
 
 pub use crate::http2::{Http2Options, KeepaliveOptions, Taken};
-#[doc(hidden)]
 pub use ceiling::Ceiling;
 pub use loop_timer::LoopTimer;
-#[doc(hidden)]
 pub use pools::TransportDelays;
 pub use streams::{EndListener, Streams};
 
@@ -92,7 +89,6 @@ impl GrpcOptions {
     }
 
     /// Makes the connection pass HTTP requests that are not gRPC to `server`, which must not block.
-    #[doc(hidden)]
     pub fn serve_http(&mut self, mode: HttpMode, server: impl Fn(HttpRequest) + 'static) {
         self.http_requests = Some((mode, Rc::new(server)));
     }

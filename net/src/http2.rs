@@ -47,10 +47,8 @@ mod outbox;
 mod piece;
 mod police;
 mod slab;
-#[doc(hidden)]
 pub mod tap;
 
-#[doc(hidden)]
 pub use connection::FirstRequest;
 pub use connection::{Broken, Connection, End, Names, Taken};
 pub(crate) use connection::{HttpPart, HttpStreamId, LargeRequest, MemoryUse, Pressure};
@@ -58,7 +56,6 @@ pub use field::timeout;
 pub use frame::Reason;
 #[cfg(feature = "test-aids")]
 pub use fuzz::fuzz_http2;
-#[doc(hidden)]
 pub use head::{HttpFields, HttpHead, HttpMode};
 pub use keepalive::KeepaliveOptions;
 pub use options::Http2Options;

@@ -23,7 +23,6 @@ mod write;
 
 #[cfg(feature = "test-aids")]
 pub use fuzz::fuzz_json;
-#[doc(hidden)]
 pub use pieces::JsonPieces;
 pub use read::to_message;
 pub use write::to_json;

@@ -16,5 +16,3 @@ pub mod sniff;
 pub mod tls;
 pub mod trace;
 pub mod wire;
-
-mod old_paths;

@@ -115,7 +115,6 @@ pub struct PayloadBuilder {
 }
 
 #[derive(Debug)]
-#[doc(hidden)]
 pub enum Part {
     Bytes(Payload),
     Unread(Unread),

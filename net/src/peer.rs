@@ -30,7 +30,6 @@ pub mod frame;
 mod fuzz;
 pub mod link;
 pub mod member_list;
-#[doc(hidden)]
 pub mod newcomer;
 mod standing;
 
@@ -39,8 +38,6 @@ pub use frame::{FrameError, FrameReader, Seen};
 #[cfg(feature = "test-aids")]
 pub use fuzz::fuzz_peer_frame;
 pub use link::{Link, LinkError, LinkEvent, LinkOptions, LocalPeer, Refusal, Role, SendError};
-#[doc(hidden)]
-pub use member_list as roster;
 pub use member_list::{MemberList, MemberListRequest};
 
 /// The oldest and the newest protocol that this build supports. `net/PEER.md` lists what each one adds.

@@ -2,15 +2,11 @@
 //! runs on one thread, so nothing here needs to be `Send`.
 
 pub mod address;
-#[doc(hidden)]
 pub mod aside;
-#[doc(hidden)]
 pub mod dial;
 mod kernel_timer;
-#[doc(hidden)]
 pub mod on_demand;
 pub mod socket;
-#[doc(hidden)]
 pub mod thread;
 pub mod tokio_runtime;
 
@@ -51,7 +47,6 @@ pub trait Runtime: Clone + 'static {
     async fn connect(&self, address: &str) -> io::Result<Self::Stream>;
 
     /// Like [`Runtime::connect`], but from the local address `_source` if the runtime supports that.
-    #[doc(hidden)]
     async fn connect_from(&self, _source: IpAddr, address: &str) -> io::Result<Self::Stream> {
         self.connect(address).await
     }
@@ -75,7 +70,6 @@ pub trait Runtime: Clone + 'static {
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + 'static;
 
     /// A timer for a task that wakes regularly. Only its newest sleep may be awaited.
-    #[doc(hidden)]
     fn single_timer(&self) -> Box<dyn Timer> {
         Box::new(RuntimeTimer(self.clone()))
     }

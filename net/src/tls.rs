@@ -41,7 +41,6 @@ const READS_MAX: usize = 8;
 
 /// Go's error text for a TLS alert from the other side. Scripts wait for this text, and people
 /// search for it.
-#[doc(hidden)]
 pub fn remote_error(alert: AlertDescription) -> String {
     let name = match alert {
         AlertDescription::BadCertificate => "bad certificate",
@@ -105,7 +104,6 @@ impl<IO> TlsStream<IO> {
         &self.session
     }
 
-    #[doc(hidden)]
     pub fn inner(&self) -> &IO {
         &self.io
     }

@@ -146,7 +146,6 @@ pub fn answer_payload(origin: Origin, answer: &Answer, chunk: &mut BytesMut) -> 
 }
 
 /// Encodes the response message of an answer whose key-value pairs are read later, in parts.
-#[doc(hidden)]
 pub fn answer_parts(origin: Origin, answer: &Answer) -> Vec<Part> {
     let mut out = PayloadBuilder::sharing(BytesMut::new());
     assemble_answer(origin, answer, &mut out);
@@ -225,7 +224,6 @@ fn assemble_answer(origin: Origin, answer: &Answer, out: &mut PayloadBuilder) {
 }
 
 /// Decodes a request that does not become a [`Query`].
-#[doc(hidden)]
 pub fn decode_request<M: Name + Default>(message: &Bytes) -> Result<M, GrpcStatus> {
     Ok(decode(message)?)
 }

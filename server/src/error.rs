@@ -141,7 +141,7 @@ impl From<ConfigError> for Error {
 
 impl From<Fault> for Error {
     fn from(fault: Fault) -> Error {
-        store::Fault::from(fault).into()
+        Error::Fault(fault)
     }
 }
 

@@ -1,5 +1,4 @@
-//! The library's [`Fault`], and its conversion from and to the member's internal fault, which also
-//! has a kind.
+//! The library's [`Fault`], and its conversion from the member's internal fault, which also has a kind.
 //!
 //! Programs construct and destructure this struct by its three fields, so no field can be added.
 //!
@@ -8,7 +7,6 @@
 
 use std::fmt;
 
-use holdfast_core::fencing::advice::Finding;
 use holdfast_core::store;
 
 /// A local fault. It tells the operator what has failed, where and why.
@@ -40,25 +38,13 @@ impl Fault {
 
     /// Whether this fault reports damage, as made by [`Fault::damage`].
     pub fn is_damage(&self) -> bool {
-        store::Fault::from(self.clone()).is_damage()
+        self.what == Fault::damage("", "").what
     }
 }
 
 impl From<store::Fault> for Fault {
     fn from(store::Fault { what, place, cause, .. }: store::Fault) -> Fault {
         Fault { what, place, cause }
-    }
-}
-
-/// Recovers the fault's kind from `what`. Damage and each known problem have a fixed text there.
-impl From<Fault> for store::Fault {
-    fn from(Fault { what, place, cause }: Fault) -> store::Fault {
-        let damage = store::Fault::damage(&place, &cause);
-        match Finding::named(&what) {
-            Some(finding) => store::Fault::found(finding, place, cause),
-            None if what == damage.what => damage,
-            None => store::Fault::new(what, place, cause),
-        }
     }
 }
 

@@ -107,7 +107,6 @@ mod client;
 mod embedded;
 mod error;
 mod fault;
-mod old_paths;
 
 #[doc(no_inline)]
 pub use bytes::Bytes;
@@ -132,5 +131,3 @@ pub use holdfast_core::{
 };
 #[doc(inline)]
 pub use holdfast_settings::config::ClusterState;
-#[doc(hidden)]
-pub use old_paths::*;

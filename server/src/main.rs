@@ -15,9 +15,10 @@ use holdfast_cli::dispatch::{Program, advice, chosen};
 use holdfast_cli::proxy::command;
 use holdfast_cli::proxy::command::{Parsed, Proxy};
 use holdfast_cli::{ctl, etcdutl, proxy};
+use holdfast_core::fencing::advice::Finding;
 use holdfast_core::store::Fault;
 use holdfast_host::start;
-use holdfast_host::start::supervisor::{Ended, Signals};
+use holdfast_host::start::supervisor::Signals;
 use holdfast_pages::logging;
 use holdfast_pages::logging::{FLUSH, Logging};
 use holdfast_server::{Error, Member};
@@ -73,14 +74,15 @@ fn run(config: Config) -> ExitCode {
     };
     let ended = Member::run(config.clone().into(), async |member| operate(member, &config).await);
     let ended = ended.map_err(|error| match error {
-        Error::Fault(fault) | Error::Removed(fault) => fault.into(),
+        Error::Removed(fault) => Fault::found(Finding::Removed, fault.place, fault.cause),
+        Error::Fault(fault) => Fault::new(fault.what, fault.place, fault.cause),
         other => Fault::new("cannot start the member", "the command line", other),
     });
     end(ended, &log)
 }
 
-/// Prepares the process for its member, and stops the member at the first signal.
-async fn operate(member: Member, config: &Config) -> Result<Ended, Error> {
+/// Prepares the process for its member, and stops the member at the first signal. Returns that signal.
+async fn operate(member: Member, config: &Config) -> Result<i32, Error> {
     start::prepare_process(config)?;
     let mut signals = Signals::listen()?;
     let failed = async {
@@ -96,7 +98,7 @@ async fn operate(member: Member, config: &Config) -> Result<Ended, Error> {
     };
     // An error of the stop is ignored, because the process ends by the signal in any case.
     drop(member.stop().await);
-    Ok(Ended::Signal(signal))
+    Ok(signal)
 }
 
 /// Runs a proxy. It logs as etcd's proxies do: JSON lines on the standard error.
@@ -125,14 +127,14 @@ fn open_log(options: &LogOptions) -> Result<Logging, ExitCode> {
 
 /// Ends the log. Returns the exit code, or ends the process by the signal that has stopped the
 /// server.
-fn end(ended: Result<Ended, Fault>, log: &Logging) -> ExitCode {
+fn end(ended: Result<i32, Fault>, log: &Logging) -> ExitCode {
     let code = match ended {
-        Ok(Ended::Signal(signal)) => {
+        Ok(signal) => {
             tracing::info!(signal, "stopped");
             log.flush(FLUSH);
             die_by(signal)
         }
-        Ok(Ended::Fault(fault)) | Err(fault) => start::report(&fault, log),
+        Err(fault) => start::report(&fault, log),
     };
     ExitCode::from(u8::try_from(code).unwrap_or(1))
 }

@@ -198,8 +198,6 @@ fn module_imports(package: &str, sources: &[(String, String)]) -> ModuleImports 
         }
         let module = module_of(path.split('/'));
         let code = text.split("\n#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-        // Ignore hidden re-exports: they only keep released paths valid, and are unused here.
-        let code = code.replace("#[doc(hidden)]\npub use crate::", "");
         let lines = code.lines().filter(|line| !line.trim_start().starts_with("//"));
         let names = lines.flat_map(|line| line.split("crate::").skip(1));
         let paths = names.filter_map(|rest| {
@@ -382,7 +380,7 @@ fn starts_function(code: &str) -> bool {
 fn product_sources() -> Vec<(String, String)> {
     let is_product = |name: &str| {
         ["core/", "storage/", "net/", "server/"].iter().any(|top| name.starts_with(top))
-            && !["/tests/", "tests.rs", "old_paths"].iter().any(|part| name.contains(part))
+            && !["/tests/", "tests.rs"].iter().any(|part| name.contains(part))
     };
     let sources = sources().into_iter().filter(|(name, _)| is_product(name));
     let code = |text: &str| text.split("#[cfg(test)]\nmod tests {").next().map(str::to_owned);

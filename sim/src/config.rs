@@ -215,7 +215,6 @@ impl SeedConfig {
     }
 
     /// The configuration of a seed in a world whose clients always use HTTP/2.
-    #[doc(hidden)]
     pub fn draw_over_http2(seed: u64) -> SeedConfig {
         SeedConfig::draw_with(seed, Some(transport::draw_mix(&mut RngPurpose::Transport.rng(seed))))
     }
@@ -328,7 +327,6 @@ impl SeedConfig {
         }
     }
 
-    #[doc(hidden)]
     pub fn wal_options(&self) -> WalOptions {
         let StorageMix { segment_bytes, group_bytes, reserve_bytes, .. } = self.storage;
         let depth = self.limits.batches_in_flight_max;
@@ -337,7 +335,6 @@ impl SeedConfig {
     }
 
     /// The options of a member's storage engine, with an empty cache.
-    #[doc(hidden)]
     pub fn engine_options(&self, seed: u64) -> EngineOptions {
         let StorageMix { cache_bytes, chunk_bytes, rewrite_bytes, sizes, .. } = self.storage;
         let cache = Arc::new(ValueCache::new(cache_bytes));
@@ -361,7 +358,6 @@ pub(crate) fn member_id(place: usize) -> MemberId {
 }
 
 /// The index of the member with this id. `None` for the pseudo-ids that mark a new history.
-#[doc(hidden)]
 pub fn place_of(id: MemberId) -> Option<usize> {
     id.0.checked_sub(0x10).filter(|place| *place <= u64::from(u32::MAX)).map(|place| place as usize)
 }

@@ -29,7 +29,6 @@ mod foreign_cluster;
 mod older_copy;
 mod power_cut;
 mod process_end;
-#[doc(hidden)]
 pub mod rules;
 pub mod schedule;
 mod trial_starts;

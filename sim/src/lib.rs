@@ -18,17 +18,13 @@ pub mod hardware;
 pub mod laws;
 #[cfg(feature = "mutants")]
 pub mod mutants;
-#[doc(hidden)]
 pub mod page;
-#[doc(hidden)]
 pub mod program;
-#[doc(hidden)]
 pub mod simulator;
 mod traffic;
 pub mod world;
 
 /// The parts that the madsim simulator shares with this simulator.
-#[doc(hidden)]
 pub mod shared {
     pub use crate::cluster::asked::Asked;
     pub use crate::cluster::member_log::MemberLog;
@@ -44,11 +40,7 @@ pub mod shared {
     pub use crate::world::scenario::{put, quiet};
 }
 
-mod old_paths;
 /// The model of etcd, with which the checkers compare answers.
 pub use holdfast_model as model;
 /// The crate `holdfast_net`. Programs that test real processes use its client stubs.
 pub use holdfast_net as net;
-
-#[doc(hidden)]
-pub use old_paths::*;

@@ -47,20 +47,14 @@ mod queues;
 #[cfg(target_os = "linux")]
 mod uring;
 
-#[cfg(feature = "test-aids")]
-#[doc(hidden)]
-pub use crate::test_aids::{conformance, repetitions, skipped};
 pub use buffer::Buffer;
-#[doc(hidden)]
 pub use copies::FileId;
-#[doc(hidden)]
 pub use errors::{advice, explained};
 pub use file::{FileDisk, FileOptions, room_beside};
 pub use folders::{make_folder, rename_file, sync_name, write_file};
 pub use memory::{Image, MemoryDisk};
 pub use no_room::NoRoom;
 pub(crate) use no_room::is_full;
-#[doc(hidden)]
 pub use open_folder::OpenFolder;
 pub use pool::Pool;
 #[cfg(target_os = "linux")]
@@ -254,7 +248,6 @@ pub trait Disk: Send + Sync {
 
     /// Advises the disk that a sequential reader is done with these bytes, so the system need not
     /// cache them.
-    #[doc(hidden)]
     fn expect_no_read(&self, _file: &FileName, _part: std::ops::Range<u64>) {}
 
     fn perform(&self, op: DiskOp) -> io::Result<Done>;
@@ -262,13 +255,11 @@ pub trait Disk: Send + Sync {
     fn space(&self) -> io::Result<DiskSpace>;
 
     /// The size of the log's file system, which may differ from that of the other files.
-    #[doc(hidden)]
     fn log_space(&self) -> io::Result<DiskSpace> {
         self.space()
     }
 
     /// Whether the log is on another file system than the other files.
-    #[doc(hidden)]
     fn is_log_apart(&self) -> bool {
         false
     }
@@ -280,42 +271,36 @@ pub trait Disk: Send + Sync {
 
     /// Returns a message if a folder's path no longer leads to the folder that is open. The next
     /// start would then not find the data written meanwhile. Makes system calls, and may block.
-    #[doc(hidden)]
     fn misplacement(&self) -> Option<String> {
         None
     }
 
     /// An id that distinguishes this file from a copy of it. `None` if the file is missing, or the
     /// disk has no such ids.
-    #[doc(hidden)]
     fn file_id(&self, _file: &FileName) -> Option<FileId> {
         None
     }
 
     /// Keeps these files for the operator, durably, in the folder `aside`. The caller may then remove them,
     /// but must not write to them.
-    #[doc(hidden)]
     fn keep_aside(&self, _aside: &str, _files: &[FileName]) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
 
     /// Fills the disk's reserve of file descriptors. Returns false if the process has too few left.
     /// New connections should then be closed.
-    #[doc(hidden)]
     fn reserve_descriptors(&self) -> bool {
         true
     }
 
     /// Frees one descriptor of a full reserve, so that a waiting connection can be accepted and
     /// closed. Returns whether one was freed.
-    #[doc(hidden)]
     fn lend_descriptor(&self) -> bool {
         false
     }
 }
 
 /// Whether an operation has failed because the process or the system has no file descriptor left.
-#[doc(hidden)]
 pub fn lacks_descriptors(error: &io::Error) -> bool {
     use rustix::io::Errno;
     matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))

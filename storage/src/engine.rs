@@ -72,12 +72,9 @@ mod supply;
 pub(crate) mod warm;
 
 pub use confirm::files_behind;
-#[doc(hidden)]
 pub use copy::CopiedStates;
 pub use import::Import;
-#[doc(hidden)]
 pub use inspect::{Findings, Inspection, Summary};
-#[doc(hidden)]
 pub use known_peers::KnownPeers;
 use phase::Phase;
 use state::{State, forward_lookups};

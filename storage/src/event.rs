@@ -25,7 +25,6 @@ pub enum EngineEvent {
         cause: Fault,
     },
     /// A snapshot from another member was declined or abandoned, because the disk has no room for it.
-    #[doc(hidden)]
     NoRoomForSnapshot {
         from: MemberId,
         /// The size of the files that this member lacks.

@@ -11,8 +11,6 @@
 //! Law: the modules below are listed in groups. A module imports only from its own group and from
 //! groups further down, and never in a circle.
 
-mod old_paths;
-
 // Helpers for the tests of all crates.
 #[cfg(feature = "test-aids")]
 pub mod test_aids;
@@ -43,5 +41,4 @@ mod numbers;
 pub mod disk;
 
 // The system calls that the process may make.
-#[doc(hidden)]
 pub mod seccomp;

@@ -261,7 +261,6 @@ impl Root {
     }
 
     /// The key of the live entry number `place` (from 0) in `from .. below`, in O(log n).
-    #[doc(hidden)]
     pub fn nth_live(&self, from: &[u8], below: &[u8], place: u64) -> Option<Vec<u8>> {
         search::nth_live(self.0.view(), self.0.top(), from, below, place)
     }

@@ -72,9 +72,7 @@ mod tests;
 mod witness;
 
 use batch::{HEADER, Header};
-#[doc(hidden)]
 pub use inspect::LogInspection;
-#[doc(hidden)]
 pub use lost_files::FileCheck;
 use lost_files::Loss;
 use pending::{Pending, bytes_of};
@@ -83,7 +81,6 @@ pub use read::LogRead;
 pub use recover::fuzz_recover;
 pub use recover::{RecoveredLog, RecoveryNote};
 use room::reserve::Reserve;
-#[doc(hidden)]
 pub use salvage::copy::{CopiedLog, CopiedRest};
 pub use salvage::{Salvage, salvage};
 use segment::{Geometry, LANES};
@@ -566,7 +563,6 @@ impl Wal {
 
     /// Tells the log the size of the member's state. A large state gets long segments, because half
     /// a segment must hold the delete requests that free a full disk.
-    #[doc(hidden)]
     pub fn set_state_bytes(&mut self, bytes: u64) {
         self.spares.grow_to(bytes / 8);
     }

@@ -176,7 +176,6 @@ pub struct Membership {
 
 impl Membership {
     /// Reads the stored rows, which have pending URLs as text.
-    #[doc(hidden)]
     pub fn decode(members: Vec<Member>, removed: BTreeSet<MemberId>) -> Membership {
         let pending_urls = members.iter().filter_map(|member| {
             let urls = member.peer_urls.iter().map(|text| PeerUrl::decode(text));

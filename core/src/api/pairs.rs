@@ -153,7 +153,6 @@ impl<const FIELD: u8> Pairs<FIELD> {
     }
 
     /// The description of where to read the pairs, if they were only counted.
-    #[doc(hidden)]
     pub fn unread(&self) -> Option<&Unread> {
         self.unread.as_deref()
     }

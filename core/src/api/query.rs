@@ -224,13 +224,11 @@ pub enum OpAnswer {
     /// A nested transaction; its header is empty.
     Txn(TxnAnswer),
     /// A put in a long answer. Its previous pair must still be read from a snapshot.
-    #[doc(hidden)]
     UnreadPut(Revision, Pairs),
 }
 
 impl AnswerBody {
     /// Whether the answer is long, so that some of its pairs must still be read.
-    #[doc(hidden)]
     pub fn has_unread(&self) -> bool {
         match self {
             AnswerBody::Range(range) => range.kvs.unread().is_some(),

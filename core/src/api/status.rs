@@ -33,25 +33,19 @@ pub struct Status {
     pub saving: bool,
     /// The last entry of the checkpoint that was begun last.
     pub saved: Index,
-    #[doc(hidden)]
     pub fence: Option<Finding>,
     /// Whether the member is fenced, and still lets root save its data.
-    #[doc(hidden)]
     pub offers_rescue: bool,
     /// The reason for which the member sends its clients to other members, if it does.
-    #[doc(hidden)]
     pub withdrawal: Option<Withdrawal>,
     /// Whether a member of the cluster may be an etcd.
-    #[doc(hidden)]
     pub is_beside_etcd: bool,
     /// Whether hash checks may blame members: none is an etcd, and no difference from an etcd was seen.
-    #[doc(hidden)]
     pub may_accuse: bool,
 }
 
 impl Status {
     /// The error for all client calls, if the member is fenced or has withdrawn.
-    #[doc(hidden)]
     pub fn refusal(&self) -> Option<Rejection> {
         self.fence.map(|_| Rejection::Fenced).or(self.withdrawal.map(|why| match why {
             Withdrawal::Finding(_) => Rejection::Stopped,

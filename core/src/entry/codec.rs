@@ -84,7 +84,6 @@ use crate::api::request::{Op, TakeoverOp, Txn, TxnOp};
 use crate::entry::command::Command;
 pub(crate) use date::{ROOM_BYTES, finish_in_room};
 pub use date::{time_of, with_time};
-#[doc(hidden)]
 pub use takeover::with_decoded_sender;
 
 /// Deepest nesting of transactions that an entry can carry. The outermost transaction has depth 1.
@@ -197,7 +196,6 @@ fn decode_any(data: &Bytes) -> Result<Vec<Command>, CodecError> {
 }
 
 /// Encodes a command from etcd's log together with its original bytes. `None` if it is nested too deeply.
-#[doc(hidden)]
 pub fn encode_with_original(command: &Command, original: &[u8]) -> Option<Bytes> {
     if matches!(&command.op, Op::Txn(txn) if !fits_depth(txn, ORIGINAL_DEPTH_MAX)) {
         return None;
@@ -210,7 +208,6 @@ pub fn encode_with_original(command: &Command, original: &[u8]) -> Option<Bytes>
     Some(writer.finish().into())
 }
 
-#[doc(hidden)]
 pub fn original_of(data: &Bytes) -> Option<Bytes> {
     let mut reader = decode::Reader::new(data);
     reader.byte().ok().filter(|version| matches!(*version, WITH_ORIGINAL | UNREADABLE))?;

@@ -52,7 +52,6 @@ pub struct LogFacts {
     pub(crate) is_forcing: bool,
     pub(crate) contents: Contents,
     /// This member's peer URLs from the member list. Set only while this process may be a clone.
-    #[doc(hidden)]
     pub listed_urls: Option<Vec<String>>,
 }
 
@@ -183,20 +182,17 @@ impl Admission {
 
     /// The peer URLs to send in a handshake instead of the advertised ones. `None` unless this
     /// process may be a clone.
-    #[doc(hidden)]
     pub fn listed_urls(&self) -> Option<&[String]> {
         self.own.log.listed_urls.as_deref().filter(|urls| !urls.is_empty())
     }
 
     /// Whether this process must take no messages over the connections that it has dialled.
-    #[doc(hidden)]
     pub fn may_be_clone(&self) -> bool {
         self.own.log.listed_urls.is_some()
     }
 
     /// Notes that this member now sends to the peer's process `run`. `None` means that the
     /// connection was lost.
-    #[doc(hidden)]
     pub fn set_reached(&mut self, peer: MemberId, run: Option<Incarnation>) {
         match run {
             Some(run) => {
@@ -208,13 +204,11 @@ impl Admission {
 
     /// Notes that the process `run` has sent bytes over an inbound connection, and has declared in
     /// its Hello that it is no clone.
-    #[doc(hidden)]
     pub fn note_call(&mut self, peer: MemberId, run: Incarnation) {
         self.reached.entry(peer).or_insert(Reached { run, has_only_called: true, rival: None });
     }
 
     /// Notes that a connection that the process `run` dialled has closed.
-    #[doc(hidden)]
     pub fn end_call(&mut self, peer: MemberId, run: Incarnation) {
         if self.reached.get(&peer).is_some_and(|it| it.has_only_called && it.run == run) {
             self.reached.remove(&peer);
@@ -222,7 +216,6 @@ impl Admission {
     }
 
     /// Whether a process other than `run` is already accepted under the peer's id (law 5).
-    #[doc(hidden)]
     pub fn is_clone(&self, peer: MemberId, run: Incarnation) -> bool {
         self.reached.get(&peer).is_some_and(|reached| reached.run != run)
     }
@@ -230,7 +223,6 @@ impl Admission {
     /// Notes a suspected clone, and returns whether the accepted process is still alive beside it.
     /// After a power failure, the connection to a dead process stays open for some seconds. So the
     /// accepted process must answer two pings: one answer may have been in flight.
-    #[doc(hidden)]
     pub fn is_proven_clone(&mut self, peer: MemberId, run: Incarnation) -> bool {
         let Some(Reached { rival, .. }) = self.reached.get_mut(&peer) else { return false };
         rival.take_if(|(known, _)| *known != run);
@@ -238,7 +230,6 @@ impl Admission {
     }
 
     /// Notes that the peer's accepted process has answered a ping.
-    #[doc(hidden)]
     pub fn note_answer(&mut self, peer: MemberId) {
         if let Some(Reached { rival: Some((_, answers)), .. }) = self.reached.get_mut(&peer) {
             *answers = answers.saturating_add(1);
@@ -247,7 +238,6 @@ impl Admission {
 
     /// The member list to send to a process without data. A joining member first knows only the initial
     /// members, and their ids wrongly look unused. So it reports no members until its state lists itself.
-    #[doc(hidden)]
     pub fn listing(&self, cluster: ClusterId, genesis: Vec<Member>) -> Listing {
         let OwnView { member, known, log, .. } = &self.own;
         let members = known.members.values().filter(|_| self.own.lists(*member));

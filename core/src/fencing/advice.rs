@@ -155,10 +155,6 @@ impl Finding {
         ]
     };
 
-    pub fn named(message: &str) -> Option<Finding> {
-        Finding::ALL.into_iter().find(|finding| finding.message() == message)
-    }
-
     pub fn message(self) -> &'static str {
         match self {
             Finding::Contradicted => "this member's log contradicts that of the majority",
@@ -269,7 +265,6 @@ impl Finding {
     }
 
     /// The remedy for a case, or else the usual one.
-    #[doc(hidden)]
     pub fn remedy(self, case: Case) -> Remedy {
         let fitting = self.remedies().iter().find(|remedy| remedy.0 == case);
         fitting.copied().unwrap_or(self.usual_remedy())
@@ -277,7 +272,6 @@ impl Finding {
 
     /// The remedy that fits best without further evidence. It discards data only if peers have
     /// provided evidence of the problem (law 4).
-    #[doc(hidden)]
     pub fn usual_remedy(self) -> Remedy {
         match self {
             Finding::OtherHistory | Finding::LostData | Finding::OldCopy => REPLACE,

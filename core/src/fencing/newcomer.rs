@@ -117,7 +117,6 @@ impl Newcomer {
 impl Listing {
     /// Whether a process has ever run as `id`. It would have published its client URLs and the id
     /// of its data directory.
-    #[doc(hidden)]
     pub fn shows_use_of(&self, id: MemberId) -> bool {
         self.born.contains(&id)
             || self.members.iter().any(|member| member.id == id && !member.client_urls.is_empty())

@@ -32,7 +32,6 @@ struct Lists {
 }
 
 /// The hash of a compaction in progress, with the state that it is computed from.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct UnfinishedHash {
     of: Arc<Compaction>,
@@ -88,7 +87,6 @@ impl CompactionHashes {
 
     /// Begins the hash of a compaction, with the arguments of [`HashKv::of_compaction`]. The caller
     /// must store the finished hash in `self` before it drops the returned value.
-    #[doc(hidden)]
     pub fn begin(
         &self,
         state: Box<dyn View + Send + Sync>,
@@ -104,7 +102,6 @@ impl CompactionHashes {
 
     /// Begins a second computation of the hash of the compaction to `revision`, if the first is still
     /// running. Call this before [`CompactionHashes::find`], because the hash may be finished in between.
-    #[doc(hidden)]
     pub fn begin_again(&self, revision: Revision) -> Option<UnfinishedHash> {
         let unfinished = self.lock().unfinished.clone();
         let mut kept = unfinished.iter().filter_map(Weak::upgrade);

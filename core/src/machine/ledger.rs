@@ -58,7 +58,6 @@ pub fn stored_bytes(view: &dyn View) -> u64 {
 }
 
 /// The part of the stored bytes that a compaction at the newest revision would free.
-#[doc(hidden)]
 pub fn old_bytes(view: &dyn View) -> u64 {
     let ledger = Ledger::load(view);
     ledger.garbage.saturating_sub(ledger.freed)

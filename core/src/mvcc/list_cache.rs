@@ -96,7 +96,6 @@ impl ListCache {
     }
 
     /// Evicts the pieces that were not used since the last call. Returns whether any may remain.
-    #[doc(hidden)]
     pub fn age(&self) -> bool {
         let Some(mut pieces) = self.pieces() else { return true };
         let Pieces { known, line, bytes, seen_once } = &mut *pieces;

@@ -151,34 +151,27 @@ pub enum Fact {
         lacks_data: bool,
     },
     /// This member's disk is full, and the cluster goes on without it; or that has ended.
-    #[doc(hidden)]
     Spared {
         is_spared: bool,
     },
     /// This leader's disk is full, and a majority has room.
-    #[doc(hidden)]
     HandsOverForRoom {
         to: MemberId,
     },
     /// This leader of a cluster with etcd members is in trouble, and offers the leadership to a peer.
-    #[doc(hidden)]
     Yields {
         to: MemberId,
     },
     /// This member cannot follow the log, and has sent its clients to other members.
-    #[doc(hidden)]
     Withdrawn {
         trouble: Trouble,
     },
-    #[doc(hidden)]
     ServesAgain,
     /// This member has removed its state, which ended at `at`, to make room for a snapshot.
-    #[doc(hidden)]
     StateDiscarded {
         at: Position,
     },
     /// A client has asked to move the leadership to a voter that cannot acknowledge writes.
-    #[doc(hidden)]
     HandOverRefused {
         reason: String,
     },
@@ -187,10 +180,8 @@ pub enum Fact {
         bytes: u64,
     },
     /// The member has found a broken assumption, or cannot serve. Repeated while that lasts.
-    #[doc(hidden)]
     Found(Found),
     /// The cause of a reported problem is gone, or a graver problem takes its place.
-    #[doc(hidden)]
     Resolved(Finding),
 }
 

@@ -72,10 +72,7 @@ pub enum Input {
     CheckpointFailed,
     /// The engine could not begin the checkpoint of `Effect::Checkpoint`. It can begin one now.
     CheckpointPostponed,
-    /// Another checkpoint is needed: the durable one has damaged files, or formats that a peer
-    /// cannot read.
-    CheckpointUnusable,
-    /// The durable checkpoint is usable, but the driver needs a newer one.
+    /// The driver needs a newer checkpoint, for example because the durable one has damaged files.
     CheckpointWanted,
     /// The log must keep the entries after `after` for etcd members, which would otherwise get one
     /// snapshot after another. `None` if they need no entries any more.
@@ -130,13 +127,11 @@ pub enum Input {
         full: bool,
     },
     /// The disk has no room for the snapshot that a peer has offered.
-    #[doc(hidden)]
     NoRoomForSnapshot {
         /// The snapshot would fit if the current state were deleted, and the driver can delete it.
         fits_in_place: bool,
     },
     /// The files of the state are gone, as `Effect::DiscardState` has ordered.
-    #[doc(hidden)]
     StateDiscarded,
     /// The driver has read the free space of the log's volume. `None` if the file system reports none.
     LogVolume {

@@ -85,7 +85,6 @@ pub enum Effect {
     },
     /// Delete the files of the state, so that a snapshot has room. Answered by `Input::StateDiscarded`
     /// before any other input, or not at all if the driver cannot do that now.
-    #[doc(hidden)]
     DiscardState,
     /// The members, their URLs or their births (data directory ids) have changed. Connect to these
     /// members, and drop removed ones.

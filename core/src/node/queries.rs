@@ -57,7 +57,6 @@ impl Node {
             .with(Condition::Mixed, self.is_mixed())
     }
 
-    #[doc(hidden)]
     pub fn may(&self, duty: Duty) -> bool {
         self.conditions().allow(duty)
     }
@@ -85,7 +84,6 @@ impl Node {
     }
 
     /// Whether this member acts on a peer's messages.
-    #[doc(hidden)]
     pub fn listens_to(&self, peer: MemberId) -> bool {
         self.fencing.listens_to(peer)
     }
@@ -98,7 +96,6 @@ impl Node {
 
     /// Whether this member has started from a copy of its files, and has had no leader since. The
     /// driver saves that flag on the disk.
-    #[doc(hidden)]
     pub fn is_copy(&self) -> bool {
         self.repairs.is_copy(&self.raft)
     }
@@ -120,19 +117,16 @@ impl Node {
     }
 
     /// Whether this member believes that it was removed, and so does not campaign.
-    #[doc(hidden)]
     pub fn stands_aside(&self) -> bool {
         self.conditions().has(Condition::StandsAside)
     }
 
     /// Whether the cluster may have members of etcd.
-    #[doc(hidden)]
     pub fn is_mixed(&self) -> bool {
         self.takeover.is_mixed()
     }
 
     /// Whether a peer counts as a member of etcd: it has not connected over Holdfast's protocol.
-    #[doc(hidden)]
     pub fn is_etcd(&self, peer: MemberId) -> bool {
         self.takeover.is_etcd(peer, &self.members)
     }

@@ -22,11 +22,9 @@ pub struct Fault {
     pub place: String,
     /// The cause, as the system or the check gave it.
     pub cause: String,
-    #[doc(hidden)]
     pub kind: FaultKind,
 }
 
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FaultKind {
     /// A file has a valid checksum, but its format is that of a later release.
@@ -63,7 +61,6 @@ pub enum FaultKind {
 }
 
 /// An error of the operating system.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SystemError {
     pub kind: io::ErrorKind,
@@ -81,7 +78,6 @@ impl SystemError {
 }
 
 /// A fault's cause and kind, made by code that does not know what has failed or where.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cause {
     pub kind: FaultKind,
@@ -118,7 +114,6 @@ impl Fault {
     }
 
     /// A fault of the given kind. `what` is constant, because it becomes a log line's message.
-    #[doc(hidden)]
     pub fn of(
         kind: FaultKind,
         what: &'static str,
@@ -128,7 +123,6 @@ impl Fault {
         kind.because(cause).at(what, place)
     }
 
-    #[doc(hidden)]
     pub fn disk(
         what: &'static str,
         place: impl Into<String>,
@@ -138,13 +132,11 @@ impl Fault {
         Fault::of(FaultKind::Disk(SystemError::of(error)), what, place, error)
     }
 
-    #[doc(hidden)]
     pub fn system(what: &'static str, place: impl Into<String>, error: io::Error) -> Fault {
         Fault::of(FaultKind::System(SystemError::of(&error)), what, place, error)
     }
 
     /// The fault with which a member halts because of a broken assumption, with the usual remedy.
-    #[doc(hidden)]
     pub fn found(finding: Finding, place: impl Into<String>, cause: impl fmt::Display) -> Fault {
         let kind = FaultKind::Finding(finding, finding.usual_remedy().0);
         Fault::of(kind, finding.message(), place, cause)
@@ -162,7 +154,6 @@ impl Fault {
         matches!(self.kind, FaultKind::Unreadable(_))
     }
 
-    #[doc(hidden)]
     pub fn finding(&self) -> Option<Finding> {
         match self.kind {
             FaultKind::Finding(finding, _) => Some(finding),
@@ -171,7 +162,6 @@ impl Fault {
     }
 
     /// The first sentence of the cause, without advice. Used once a fault has been overcome.
-    #[doc(hidden)]
     pub fn bare_cause(&self) -> &str {
         self.cause.split(". ").next().unwrap_or_default()
     }

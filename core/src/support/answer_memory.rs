@@ -66,7 +66,6 @@ pub const ANSWER_BYTES_MAX: usize = i32::MAX as usize;
 pub(crate) const LARGE_BYTES: usize = 4 << 20;
 
 /// This bit is set in the tickets of large answers.
-#[doc(hidden)]
 pub const LARGE_TICKETS: u64 = 1 << 63;
 
 #[derive(Debug, Default)]
@@ -88,7 +87,6 @@ impl AnswerMemory {
     }
 
     /// Like `new`, but an answer is refused if it needs more than `hold_bytes_max` at a time.
-    #[doc(hidden)]
     pub fn with_hold_limit(max: usize, hold_bytes_max: usize) -> AnswerMemory {
         AnswerMemory(Arc::new(Account {
             max,
@@ -99,7 +97,6 @@ impl AnswerMemory {
     }
 
     /// A budget that lets no answer wait. It only keeps buffers for reuse.
-    #[doc(hidden)]
     pub fn unlimited() -> AnswerMemory {
         AnswerMemory::new(usize::MAX)
     }
@@ -133,7 +130,6 @@ impl AnswerMemory {
         self.buffers().pop()
     }
 
-    #[doc(hidden)]
     pub fn free_buffers(&self) {
         let buffers = std::mem::take(&mut *self.buffers());
         drop(buffers);
@@ -194,7 +190,6 @@ pub struct Hold {
 
 impl Hold {
     /// Lets the answer be sent in pieces if it has more than `whole_bytes_max`.
-    #[doc(hidden)]
     pub fn in_pieces_above(mut self, whole_bytes_max: usize) -> Hold {
         self.whole_bytes_max = whole_bytes_max;
         self

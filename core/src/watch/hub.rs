@@ -74,7 +74,6 @@ pub struct HubOptions {
     pub catchup_watchers: usize,
     /// A search for the changes of watched keys may examine this many rows of the key index for
     /// each revision that the watchers are behind. With 0 they read all past events.
-    #[doc(hidden)]
     pub search_rows: usize,
     /// Bytes of recent events kept in memory for all watchers. Searches for the changes of watched
     /// keys may use a further quarter of this for their results.
@@ -85,7 +84,6 @@ pub struct HubOptions {
     /// falls behind and reads past events instead.
     pub queue_runs_max: usize,
     /// Events leave the log within half of this period, unless a watcher has queued them.
-    #[doc(hidden)]
     pub ageing_period: Duration,
     /// Seeds the random part of the progress interval.
     pub seed: u64,
@@ -230,7 +228,6 @@ impl Hub {
     /// Makes a stream omit the events of any revision with more than about `whole_bytes_max` bytes.
     /// The hub's owner gets [`WatchResponse::unread`] instead, and must read and send these events
     /// before later responses.
-    #[doc(hidden)]
     pub fn send_in_pieces(&mut self, stream: WatchStreamId, whole_bytes_max: usize) {
         if let Some(state) = self.streams.get_mut(&stream) {
             state.whole_bytes_max = whole_bytes_max;
@@ -238,12 +235,10 @@ impl Hub {
     }
 
     /// For a compacted `revision`, returns the kept state from which polls read it.
-    #[doc(hidden)]
     pub fn compacted_state(&self, revision: Revision) -> Option<SharedView> {
         self.kept_states.share(revision).filter(|_| revision < self.announced.compacted)
     }
 
-    #[doc(hidden)]
     pub fn fragment_events_bytes(&self) -> usize {
         self.options.fragment_bytes.saturating_sub(send::HEADER_BYTES + 1)
     }
@@ -305,7 +300,6 @@ impl Hub {
     }
 
     /// The approximate memory use of a stream's watchers and unsent answers.
-    #[doc(hidden)]
     pub fn held_bytes(&self, stream: WatchStreamId) -> usize {
         self.streams.get(&stream).map_or(0, Stream::held_bytes)
     }
@@ -378,13 +372,11 @@ impl Hub {
 
     /// Makes polls never wait for the disk to read past events. The owner must then perform the
     /// loads of [`Hub::next_event_load`] after each poll, and after each load.
-    #[doc(hidden)]
     pub fn with_event_loads(self) -> Hub {
         Hub { loads_events: true, ..self }
     }
 
     /// The next load that may begin.
-    #[doc(hidden)]
     pub fn next_event_load(&mut self) -> Option<EventLoad> {
         while self.event_loads_running < EVENT_LOADS_MAX {
             let load = self.event_loads.pop_front()?;
@@ -396,7 +388,6 @@ impl Hub {
         None
     }
 
-    #[doc(hidden)]
     pub fn events_loaded(&mut self, load: EventLoad) {
         self.event_loads_running -= 1;
         if let Some(stream) = self.streams.get_mut(&load.stream) {

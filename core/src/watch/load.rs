@@ -29,7 +29,6 @@ use crate::store::{Record, View};
 
 /// Past events that are being loaded for a stream.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct EventLoad {
     pub(super) stream: WatchStreamId,
     work: Work,

@@ -106,14 +106,12 @@ impl Tls {
         flags
     }
 
-    #[doc(hidden)]
     pub fn client_flags(&self) -> [String; 3] {
         [("cacert", "ca.crt"), ("cert", "own.crt"), ("key", "own.key")]
             .map(|(flag, name)| format!("--{flag}={}", self.folder.join(name).display()))
     }
 
     /// A client of the HTTPS server at this port. `patience` is the timeout for each read.
-    #[doc(hidden)]
     pub fn https(&self, port: u16, patience: std::time::Duration) -> super::Https {
         super::Https::new(&self.client, port, patience)
     }

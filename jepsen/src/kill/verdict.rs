@@ -27,9 +27,6 @@ use crate::proto::mvccpb::KeyValue;
 /// The most problems that are reported. One is enough to fail the test.
 const PROBLEMS_MAX: usize = 20;
 
-#[doc(hidden)]
-pub use check as judge;
-
 /// Checks the pairs that a member has at the end. They must be in the order of their keys.
 pub fn check(history: &History, pairs: &[KeyValue]) -> Vec<String> {
     let by_key: BTreeMap<&[u8], &KeyValue> =

@@ -19,7 +19,6 @@ pub fn files() -> Result<Vec<PathBuf>, String> {
 }
 
 /// The files whose steps need the proxy, `ctl` or `util`.
-#[doc(hidden)]
 pub fn files_with_programs() -> Result<Vec<PathBuf>, String> {
     files_in("twin/programs")
 }
@@ -48,7 +47,6 @@ pub async fn differences<Running>(
 }
 
 /// Like [`differences`]. `binary` also runs the file's proxy and command lines.
-#[doc(hidden)]
 pub async fn differences_of<Running>(
     binary: &Path,
     file: &Path,

@@ -57,9 +57,6 @@ pub struct Script {
     pub entries: Vec<Entry>,
 }
 
-#[doc(hidden)]
-pub use Script as Table;
-
 impl Script {
     /// Reads a script from a file.
     ///

@@ -170,7 +170,6 @@ impl Client {
     }
 
     /// A client of members in this process. There must be at least one.
-    #[doc(hidden)]
     pub fn local(members: impl IntoIterator<Item = Arc<dyn LocalMember>>) -> Client {
         let targets = members.into_iter().map(Destination::Local).collect();
         Client {
@@ -182,27 +181,23 @@ impl Client {
         }
     }
 
-    #[doc(hidden)]
     pub fn with_own_connection(&self) -> Client {
         Client { line: Arc::default(), ..self.clone() }
     }
 
     /// A client of the same members, with other credentials and a connection of its own.
-    #[doc(hidden)]
     pub fn with_caller(&self, caller: Caller) -> Client {
         let options = Arc::new(Options { caller, ..Options::clone(&self.options) });
         Client { options, ..self.with_own_connection() }
     }
 
     /// Makes the client tell the user why no endpoint is connected, after a timeout or a long wait.
-    #[doc(hidden)]
     pub fn explaining(self) -> Client {
         Client { unreached: Some(Arc::default()), ..self }
     }
 
     /// Why no endpoint is connected, with a line for each. Only an [explaining](Client::explaining)
     /// client knows that.
-    #[doc(hidden)]
     pub fn unreached(&self) -> Vec<String> {
         self.unreached
             .iter()
@@ -253,7 +248,6 @@ impl Client {
     }
 
     /// Like [`Client::ask`], but returns the error of a member that cannot serve, instead of retrying.
-    #[doc(hidden)]
     pub async fn ask_once<Q: Message, A: Message + Default>(
         &self,
         method: &Rpc<Q, A>,
@@ -674,7 +668,6 @@ impl<T> Stream for Queue<T> {
 
 /// Whether a member has refused a watch because the caller's login has ended. `reason` is the
 /// `cancel_reason` of its answer.
-#[doc(hidden)]
 pub fn has_login_ended(reason: &str) -> bool {
     LOGIN_ENDED.iter().any(|message| reason.ends_with(message))
 }

@@ -5,13 +5,10 @@
 
 pub mod client;
 pub mod exit;
-#[doc(hidden)]
 pub mod http_proxy;
 pub mod keeper;
 pub mod link;
-#[doc(hidden)]
 pub mod local;
-#[doc(hidden)]
 pub mod lock_queue;
 pub mod method;
 pub mod options;

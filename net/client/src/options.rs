@@ -32,7 +32,6 @@ impl Options {
 }
 
 /// Adjusts the ping interval and the ping timeout as etcd's client does. `None` means no pings.
-#[doc(hidden)]
 pub fn pings((interval, wait): (Duration, Duration)) -> Option<(Duration, Duration)> {
     let wait = if wait.is_zero() { PING_WAIT } else { wait };
     (!interval.is_zero()).then_some((interval.max(PING_INTERVAL_MIN), wait))
@@ -47,7 +46,6 @@ pub enum Caller {
 
 /// The interval between pings while a call or a watch is open, and the wait for their answers. etcd
 /// closes a connection that pings more often than every five seconds.
-#[doc(hidden)]
 pub const PINGS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(5));
 
 /// The largest request that etcd's client sends by default, in bytes.

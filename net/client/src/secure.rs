@@ -123,7 +123,6 @@ impl Secure {
 
     /// Adapts the settings to a client's endpoints. If the first endpoint needs no HTTP proxy, no
     /// endpoint gets one, not even those learnt later. etcd's client does the same.
-    #[doc(hidden)]
     pub fn for_endpoints(self, endpoints: &[String]) -> Secure {
         let first = endpoints.first().and_then(|endpoint| Target::of(endpoint).ok());
         let is_direct = first
@@ -219,12 +218,10 @@ impl Route {
     }
 
     /// The address, and why the endpoint was not reached, as a line for the user.
-    #[doc(hidden)]
     pub fn unreached(&self, error: &io::Error) -> String {
         unreached::line(self, error)
     }
 
-    #[doc(hidden)]
     pub fn direct(self) -> Route {
         Route { proxy: None, ..self }
     }

@@ -114,7 +114,6 @@ impl Watches {
     }
 
     /// Waits until the server has created or refused all watches. Returns the reason of a refusal.
-    #[doc(hidden)]
     pub async fn created(&mut self) -> Result<(), String> {
         while !self.wanted.is_empty()
             && self.stream.as_ref().is_none_or(|stream| !stream.asked.is_empty())

@@ -6,6 +6,5 @@ pub mod access;
 pub mod activity;
 pub mod body;
 pub mod client;
-mod old_paths;
 pub mod reply;
 pub mod takeover;

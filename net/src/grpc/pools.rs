@@ -47,7 +47,6 @@ const PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// How often the transport has held clients back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct TransportDelays {
     /// Large requests that have waited a millisecond or more for a grant of memory.
     pub large_requests: u64,

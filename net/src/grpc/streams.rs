@@ -203,7 +203,6 @@ impl Streams {
 
     /// Frees the unused entries that a burst of calls has left at the table's end. Returns the
     /// number of entries.
-    #[doc(hidden)]
     pub fn shrink(&self) -> usize {
         let Table { entries, free, open, .. } = &mut *self.table.borrow_mut();
         if entries.len() > PLACES_KEPT.max(4 * *open) {

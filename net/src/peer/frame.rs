@@ -48,13 +48,10 @@ pub enum Kind {
     /// `Message::Repair`, from protocol 6 on
     Repair = 25,
     /// `Message::Summary`, from protocol 8 on
-    #[doc(hidden)]
     Summary = 26,
     /// `Message::Space`, from protocol 8 on
-    #[doc(hidden)]
     Space = 27,
     /// `Message::Health`, from protocol 10 on
-    #[doc(hidden)]
     Health = 28,
 }
 

@@ -294,12 +294,10 @@ impl Link {
     }
 
     /// The incarnation (one run of the process) of the peer that the link was opened with.
-    #[doc(hidden)]
     pub fn peer_run(&self) -> Incarnation {
         self.peer_hello.incarnation
     }
 
-    #[doc(hidden)]
     pub fn peer_hello(&self) -> PeerHello {
         self.peer_hello
     }
@@ -310,25 +308,21 @@ impl Link {
     }
 
     /// The history and the members in this side's Hello.
-    #[doc(hidden)]
     pub fn own_standing(&self) -> &Standing {
         &self.own_standing
     }
 
-    #[doc(hidden)]
     pub fn role(&self) -> Role {
         self.role
     }
 
     /// Whether the link carries traffic in both directions: this side has dialled, and the other
     /// side has begun to send pings or messages.
-    #[doc(hidden)]
     pub fn is_shared(&self) -> bool {
         self.is_shared
     }
 
     /// Whether a ping was answered since the last call.
-    #[doc(hidden)]
     pub fn take_pong(&mut self) -> bool {
         std::mem::take(&mut self.has_pong)
     }
@@ -419,13 +413,11 @@ impl Link {
     }
 
     /// After [`LinkEvent::Inquired`]: the fields that protocol 7 adds to an Inquire, if it had them.
-    #[doc(hidden)]
     pub fn question(&self) -> Option<Question> {
         self.question
     }
 
     /// Sends the list of members in answer to a [`Link::question`], and closes the link.
-    #[doc(hidden)]
     pub fn tell_listing(&mut self, listing: &Listing) {
         self.phase = Phase::Closed;
         put_listing(listing, &mut self.output);

@@ -25,7 +25,6 @@ pub fn is_secure(url: &str) -> bool {
 
 /// Splits the part of a URL after `://` into `host:port` and the path. A user, a query and a fragment
 /// are left out.
-#[doc(hidden)]
 pub fn address_and_path(rest: &str) -> (&str, &str) {
     let rest = rest.split(['?', '#']).next().unwrap_or(rest);
     let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
@@ -34,7 +33,6 @@ pub fn address_and_path(rest: &str) -> (&str, &str) {
 
 /// Rewrites Go's forms of `host:port` for the system's resolver. Brackets are kept only around an
 /// IPv6 address. An empty host is replaced by the argument `unnamed`.
-#[doc(hidden)]
 pub fn resolvable(address: &str, unnamed: &str) -> String {
     let Some((host, port)) = address.rsplit_once(':') else { return address.to_owned() };
     let inner = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));

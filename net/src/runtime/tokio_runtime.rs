@@ -46,7 +46,6 @@ impl TokioRuntime {
 
     /// With a `source`, this runtime's TCP connections leave from that address, and only go to
     /// addresses of the same IP version.
-    #[doc(hidden)]
     pub fn dialling_from(self, source: Option<IpAddr>) -> TokioRuntime {
         TokioRuntime { source, ..self }
     }
@@ -122,7 +121,6 @@ impl Runtime for TokioRuntime {
 ///
 /// # Errors
 /// Another socket listens there, or the address does not belong to this machine.
-#[doc(hidden)]
 pub fn bind(place: SocketAddr, reuse_port: bool) -> io::Result<TcpSocket> {
     if place.ip() == Ipv4Addr::UNSPECIFIED {
         let both = bind_exactly((Ipv6Addr::UNSPECIFIED, place.port()).into(), reuse_port);

@@ -142,7 +142,6 @@ struct Attributes {
 }
 
 /// Appends the request with which a member publishes its name and its client URLs.
-#[doc(hidden)]
 pub fn encode_publication(member: MemberId, name: &str, urls: &[String], out: &mut Vec<u8>) {
     let attributes = Some(Attributes { name: name.to_owned(), client_urls: urls.to_vec() });
     let request = MemberAttributes { member: member.0, attributes };

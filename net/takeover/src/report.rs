@@ -40,7 +40,6 @@ pub struct OwnVersion {
 
 /// Replaces the report in the Status response if the caller may not see it.
 #[derive(Clone, PartialEq, Message)]
-#[doc(hidden)]
 pub struct Withheld {
     #[prost(bool, tag = "2002")]
     pub needs_root: bool,

@@ -26,10 +26,8 @@ pub mod accept;
 pub mod dial;
 pub mod files;
 mod handshake;
-#[doc(hidden)]
 pub mod keys;
 pub mod names;
-#[doc(hidden)]
 pub mod pem;
 pub mod remote;
 mod revocation;
@@ -54,7 +52,6 @@ use names::{Allowed, Names};
 use revocation::OpenConnections;
 use suites::Protocol;
 use verify::Trusted;
-#[doc(hidden)]
 #[cfg(feature = "test-aids")]
 pub use x509::fuzz_certificates;
 
@@ -126,7 +123,6 @@ pub struct TlsOptions {
 
 impl TlsOptions {
     /// Whether the flags name any file.
-    #[doc(hidden)]
     pub fn is_given(&self) -> bool {
         self.own.is_some() || self.outgoing.is_some() || self.trusted_ca.is_some()
     }

@@ -94,7 +94,6 @@ impl Allowed {
     }
 
     /// Like `parse`, for lists that are already split. An empty name allows nobody.
-    #[doc(hidden)]
     pub fn of(common_names: &[&str], hosts: &[&str]) -> Result<Allowed, String> {
         let owned = |names: &[&str]| names.iter().map(ToString::to_string).collect();
         match (common_names.is_empty(), hosts.is_empty()) {

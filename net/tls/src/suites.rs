@@ -50,7 +50,6 @@ impl Protocol {
     }
 
     /// Like `parse`, but takes the suites as a list.
-    #[doc(hidden)]
     pub fn of(
         oldest: &str,
         newest: &str,

@@ -127,7 +127,6 @@ pub enum Trust {
     /// All certificates, unchecked.
     All,
     /// As `These`, for the certificates that a file holds at each handshake.
-    #[doc(hidden)]
     File(TrustedFile),
 }
 
@@ -147,7 +146,6 @@ pub(crate) fn check_serials<'a>(
 }
 
 /// A file of trusted certificates that may change while a client runs.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct TrustedFile {
     path: PathBuf,

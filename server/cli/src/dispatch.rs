@@ -55,7 +55,6 @@ pub fn chosen(called: &OsStr, args: &[OsString]) -> Program {
 
 /// What to type instead of a command that the server has refused. `None` if the arguments do not
 /// begin with a command.
-#[doc(hidden)]
 pub fn advice(args: &[OsString]) -> Option<String> {
     let (help, word) = match args {
         [help, topic, ..] if help == "help" => ("help ", topic),

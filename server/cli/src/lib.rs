@@ -4,6 +4,5 @@
 pub mod ctl;
 pub mod dispatch;
 pub mod etcdutl;
-#[doc(hidden)]
 pub mod go_line;
 pub mod proxy;

@@ -16,12 +16,11 @@ pub mod tcp;
 
 use holdfast_core::store::{Fault, FaultKind};
 use holdfast_host::start::supervisor;
-use holdfast_host::start::supervisor::Ended;
 
 use command::{Order, Proxy};
 
 /// Runs a proxy until a signal or a fault ends it.
-pub fn run(order: &Order) -> Result<Ended, Fault> {
+pub fn run(order: &Order) -> Result<i32, Fault> {
     supervisor::run(async |signals| match order.proxy {
         Proxy::Gateway => tcp::run(&order.flags, signals).await,
         Proxy::Grpc => grpc::run(&order.flags, signals).await,

@@ -8,8 +8,4 @@ pub mod discovery;
 pub mod edge_threads;
 mod event_loop;
 mod features;
-mod old_paths;
 pub mod start;
-
-#[doc(hidden)]
-pub use old_paths::*;

@@ -53,7 +53,6 @@ use newcomer::Past;
 mod archive_checks;
 mod budget;
 mod connection;
-#[doc(hidden)]
 pub mod control;
 mod descriptors;
 mod facts;
@@ -61,23 +60,16 @@ mod forced;
 pub mod join;
 mod late_names;
 mod lock;
-#[doc(hidden)]
 pub mod machine;
 mod memory;
 mod newcomer;
 mod observer;
-mod old_paths;
 mod refusals;
-#[doc(hidden)]
 pub mod serving;
 pub mod supervisor;
 
-#[doc(hidden)]
-pub use old_paths::{serve, takeover};
-
 /// The settings of a member for which there is no flag.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct Hosting {
     /// Whether the process exists only for this member. The member then waits for a directory that
     /// is in use, keeps the whole process within its memory budget, and may serve profiles, which
@@ -88,7 +80,6 @@ pub struct Hosting {
 }
 
 /// Locks the memory if `config` asks for that, and raises the limit of open files.
-#[doc(hidden)]
 pub fn prepare_process(config: &Config) -> Result<(), Fault> {
     descriptors::raise_limit();
     if config.lock_memory { lock::lock() } else { Ok(()) }
@@ -98,7 +89,6 @@ pub fn prepare_process(config: &Config) -> Result<(), Fault> {
 /// All tasks of the member have ended when the future completes.
 ///
 /// The future is boxed, because each crate that polled it would compile the whole member again.
-#[doc(hidden)]
 pub fn run<'a>(
     config: &'a Config,
     hosting: Hosting,
@@ -118,7 +108,6 @@ pub fn run<'a>(
 
 /// Runs the member on a machine, and once more under a new id if it has lost its identity. The start
 /// begins again if the data directory changes before the member is ready.
-#[doc(hidden)]
 pub async fn run_on(
     machine: impl Machine,
     config: &Config,
@@ -197,7 +186,6 @@ const CHANGES_MAX: usize = 16;
 const LOOK_PERIOD: Duration = Duration::from_millis(100);
 
 /// Logs the facts about the configuration that etcd logs, and the settings that have no effect.
-#[doc(hidden)]
 pub fn tell_of_config(config: &Config) {
     if let Some(path) = &config.config_file {
         info!(
@@ -467,7 +455,6 @@ fn auth_options(flags: &AuthFlags) -> Result<AuthOptions, String> {
 }
 
 /// Raises the limit of open files, and returns the maximum number of client connections at a time.
-#[doc(hidden)]
 pub fn connections_max() -> usize {
     descriptors::raise_limit();
     Shares::current().connections()
@@ -548,7 +535,6 @@ async fn member_identity(
 ///
 /// # Errors
 /// The flags, the data directory or the certificates cannot be used.
-#[doc(hidden)]
 pub fn is_cluster_empty(config: &Config) -> Result<bool, Fault> {
     if let Some(flaw) = &config.initial_flaw {
         return Err(Fault::of(
@@ -594,7 +580,6 @@ fn past(config: &Config, disk: &dyn Disk) -> Result<Past, Fault> {
 }
 
 /// As [`tell_service_manager`], but only logs a failure.
-#[doc(hidden)]
 pub fn announce_readiness() {
     if let Err(error) = tell_service_manager() {
         warn!(%error, "the service manager could not be told that this member is ready");
@@ -603,7 +588,6 @@ pub fn announce_readiness() {
 
 /// Tells systemd that the member is ready (sd_notify(3)). systemd kills units of type `notify`,
 /// such as etcd's, if they never say so.
-#[doc(hidden)]
 pub fn tell_service_manager() -> std::io::Result<()> {
     let Some(place) = std::env::var_os("NOTIFY_SOCKET") else { return Ok(()) };
     let address = match place.as_bytes().strip_prefix(b"@") {

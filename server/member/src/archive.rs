@@ -263,7 +263,6 @@ impl Archive {
     }
 
     /// Warns if the member ends, and the archive may lack some of its entries.
-    #[doc(hidden)]
     pub fn warn_of_rest(&self) {
         let entries = self.archiver.entries_left();
         if entries > 0 {
@@ -283,7 +282,6 @@ impl Archive {
 
 /// The machine's wall clock. The times of log entries and of the archive depend on it, and so does
 /// the first revision after a restore.
-#[doc(hidden)]
 pub fn wall_clock() -> Time {
     let since = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
     Time(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))

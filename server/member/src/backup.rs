@@ -39,7 +39,6 @@ use crate::edge::ThreadWake;
 use making::Making;
 
 pub mod making;
-#[doc(hidden)]
 pub mod state;
 
 /// Maximum number of threads that make snapshots at the same time, in the whole process.

@@ -25,7 +25,6 @@ use crate::telemetry::slow_log::SlowOptions;
 use crate::telemetry::spans::Sink;
 
 /// Unsent bytes at which a stream is full.
-#[doc(hidden)]
 pub const STREAM_BYTES_MAX: usize = 4 << 20;
 
 /// The smallest pool. A smaller one could not keep the window of in-flight writes full.
@@ -74,10 +73,8 @@ pub struct MemberConfig {
     /// [`EDGES_MAX`](holdfast_core::id::EDGES_MAX).
     pub further_edges: usize,
     /// The size of each memory pool (for requests, and for unsent messages), summed over all edges.
-    #[doc(hidden)]
     pub pool_bytes: usize,
     /// The ceiling for the memory of all clients' connections.
-    #[doc(hidden)]
     pub ceiling: Ceiling,
 }
 

@@ -451,7 +451,7 @@ impl Driver {
                 self.output.warnings.push(format!("peer {to} waits for its snapshot: {cause}"));
             }
             self.engine.set_formats(Formats::First);
-            self.known.push_back(Input::CheckpointUnusable);
+            self.known.push_back(Input::CheckpointWanted);
         } else if self.engine.ship(to, meta, term, &mut self.transfers)
             || self.engine.damage().places > 0 && !self.shipment_pauses.ended(now, to, false)
         {

@@ -45,7 +45,6 @@ fn is_command(input: &DriverInput) -> bool {
 
 /// The receivers of a turn's results: real in the server, simulated in the simulator. [`end_turn`]
 /// calls these methods in the order of their declaration.
-#[doc(hidden)]
 pub trait Surroundings {
     /// Carries out the orders for the disk and the peers. Returns the time afterwards.
     fn carry_out(&mut self, driver: &mut Driver) -> Instant;
@@ -71,7 +70,6 @@ pub trait Surroundings {
 
 /// Hands out the results of a turn that has succeeded. Disk and peers come first, because their
 /// work takes longest. Clients get nothing before the router has given every edge the new state.
-#[doc(hidden)]
 pub fn end_turn(driver: &mut Driver, router: &mut Router, around: &mut impl Surroundings) {
     let now = around.carry_out(driver);
     let output = &mut driver.output;
@@ -92,7 +90,6 @@ pub fn end_turn(driver: &mut Driver, router: &mut Router, around: &mut impl Surr
     }
 }
 
-#[doc(hidden)]
 pub fn may_archive(driver: &Driver) -> bool {
     driver.node().may(Duty::Archive)
 }
@@ -114,12 +111,8 @@ pub struct DriverLoop<R: Runtime> {
     /// after each turn.
     pub log_end: Rc<Cell<LogEnd>>,
     /// Decides whether new client connections are greeted.
-    #[doc(hidden)]
     pub ready: Readiness,
 }
-
-#[doc(hidden)]
-pub use DriverLoop as Worker;
 
 impl<R: Runtime> DriverLoop<R> {
     /// Runs `driver` until a fault stops it.

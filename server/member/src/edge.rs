@@ -88,7 +88,6 @@ use crate::telemetry::delays::Delays;
 use crate::telemetry::load::ConsensusTimes;
 use access::{Access, Tokens};
 pub use calls::IndexCounts;
-#[doc(hidden)]
 pub use calls::WriteMemory;
 use calls::{Calls, Continuation, Intake, RequestPurpose};
 pub use config::EdgeConfig;
@@ -537,7 +536,6 @@ impl Edge {
     ///
     /// # Errors
     /// The token is invalid, or the permission is missing.
-    #[doc(hidden)]
     pub fn permit(&mut self, by: &Credential, act: Act<'_>) -> Result<(), Rejection> {
         self.access.permit(self.state.snapshot(), by, act)
     }

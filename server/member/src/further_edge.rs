@@ -203,7 +203,6 @@ impl EdgeSeed {
 }
 
 /// A further edge that has not started, because no connection has needed it (law 4).
-#[doc(hidden)]
 pub struct DormantEdge {
     pub number: usize,
     pub mailboxes: Arc<EdgeMailboxes>,
@@ -248,9 +247,6 @@ pub struct FurtherEdge<R: Runtime> {
     runtime: R,
     stopped: Cell<bool>,
 }
-
-#[doc(hidden)]
-pub use FurtherEdge as EdgeWorker;
 
 impl<R: Runtime> FurtherEdge<R> {
     /// The edge of `seed`. `runtime` belongs to the edge's thread, and has the member's clock.
@@ -303,7 +299,6 @@ impl<R: Runtime> FurtherEdge<R> {
         reception::serve(accepted, wrap(services), http_requests, streams, options).await;
     }
 
-    #[doc(hidden)]
     pub fn services(&self) -> &Rc<RefCell<EdgeServices>> {
         &self.services
     }

@@ -21,6 +21,5 @@ pub mod reception;
 pub mod restore;
 pub mod router;
 pub mod services;
-#[doc(hidden)]
 pub mod takeover;
 pub mod telemetry;

@@ -2,8 +2,6 @@
 //! a real process and a simulated network. They differ in the [`Runtime`], the disk and the
 //! [`HttpHandler`].
 
-mod old_paths;
-#[doc(hidden)]
 pub mod on_tokio;
 
 use std::cell::{Cell, RefCell};
@@ -62,7 +60,6 @@ pub struct Member<R: Runtime> {
     /// The services of the first edge.
     pub sessions: Rc<RefCell<EdgeServices>>,
     /// The same services with tracing, if that is on. Client connections call these.
-    #[doc(hidden)]
     pub services: Rc<RefCell<dyn Services>>,
     /// The open calls of the first edge.
     pub streams: Rc<Streams>,
@@ -74,14 +71,11 @@ pub struct Member<R: Runtime> {
     /// Becomes true when no more client connections are accepted.
     closed: watch::Sender<bool>,
     /// One permit for each client connection. A connection that gets none is closed.
-    #[doc(hidden)]
     pub places: Arc<Semaphore>,
     /// The parts of the further edges, until [`Member::take_further`] is called.
     seeds: Cell<Vec<EdgeSeed>>,
     http_requests: HttpRelay,
-    #[doc(hidden)]
     pub runtime: R,
-    #[doc(hidden)]
     pub config: Rc<MemberConfig>,
     observer: Rc<dyn Observer>,
     disk: Arc<dyn Disk>,
@@ -90,10 +84,8 @@ pub struct Member<R: Runtime> {
     has_birth: bool,
     pub archive: Option<Rc<RefCell<Archive>>>,
     /// Set when the member stops. The driver's task looks at it in each turn.
-    #[doc(hidden)]
     pub log_end: Rc<Cell<LogEnd>>,
     /// Starts a turn of the driver.
-    #[doc(hidden)]
     pub wake: Arc<Notify>,
 }
 
@@ -190,7 +182,6 @@ impl<R: Runtime> Member<R> {
     }
 
     /// The connection limit of a listener. Each connection takes one permit of `places`.
-    #[doc(hidden)]
     pub fn limit(&self, kind: &'static str, places: Arc<Semaphore>) -> ConnectionLimit {
         ConnectionLimit::new(kind, places, Some(self.disk.clone()))
     }
@@ -295,7 +286,6 @@ impl<R: Runtime> Member<R> {
         Ok(())
     }
 
-    #[doc(hidden)]
     pub fn readiness(&self) -> Readiness {
         self.ready.clone()
     }

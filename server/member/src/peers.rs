@@ -57,9 +57,7 @@ use crate::telemetry::notation::took;
 use crate::telemetry::observer::Observer;
 use callers::{Call, Caller};
 use clones::Clones;
-#[doc(hidden)]
 pub use http_requests::{Duplex, PeerHttpHandler};
-#[doc(hidden)]
 pub use log::log_activity;
 use pulse::Pulse;
 use secure::Security;
@@ -207,13 +205,11 @@ impl Peers {
     }
 
     /// Lowers the limit for accepted connections whose other end has not identified itself.
-    #[doc(hidden)]
     pub fn limit_strangers(&self, max: usize) {
         self.strangers.max.set(max.min(STRANGERS_MAX));
     }
 
     /// Drops all messages to and from the peers while `isolations` is not zero.
-    #[doc(hidden)]
     pub fn isolate_while(&self, isolations: Arc<AtomicUsize>) {
         self.isolations.get_or_init(|| isolations);
     }
@@ -494,7 +490,6 @@ impl Peers {
     }
 
     /// Passes an input to the next turn of the driver.
-    #[doc(hidden)]
     pub fn tell(&self, event: DriverInput) {
         self.inbox.borrow_mut().push(event);
         (self.wake)();

@@ -46,15 +46,10 @@ mod limit;
 mod listening;
 mod readiness;
 
-#[doc(hidden)]
-pub use HttpHandler as Gate;
 pub(crate) use http_requests::HttpRelay;
 use http_requests::WhenReady;
-#[doc(hidden)]
 pub use http_requests::serve_only_http;
-#[doc(hidden)]
 pub use limit::ConnectionLimit;
-#[doc(hidden)]
 pub use readiness::Readiness;
 
 /// A client connection that uses HTTP/2.
@@ -81,7 +76,6 @@ pub trait HttpHandler<IO> {
     fn serve(&self, io: MaybeTls<IO>, first: Bytes) -> Sleep;
 
     /// Answers one request of an HTTP/2 connection with TLS. The default refuses it.
-    #[doc(hidden)]
     fn answer(&self, request: HttpRequest) -> Sleep {
         Box::pin(http_requests::refuse(request))
     }
@@ -107,7 +101,6 @@ const WANTS_TLS: &[u8] =
     b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct ClientPort {
     /// `host:port`
     pub address: String,
@@ -135,7 +128,6 @@ impl ClientPort {
     }
 }
 
-#[doc(hidden)]
 pub struct ConnectionAcceptor<R: Runtime> {
     pub runtime: R,
     pub services: Rc<RefCell<dyn Services>>,

@@ -61,7 +61,6 @@ fn missing_sum(file: &(impl ReadAt + ?Sized), path: &Path) -> String {
 
 /// The message for an error of [`check_sum`]. For a wrong checksum it begins like etcdutl's
 /// message, with the bytes of both checksums in decimal.
-#[doc(hidden)]
 pub fn failed_check(error: &holdfast_etcdfile::Error, path: &Path) -> String {
     let path = path.display();
     let holdfast_etcdfile::Error::Sum { stored, found } = error else {
@@ -79,7 +78,6 @@ pub fn failed_check(error: &holdfast_etcdfile::Error, path: &Path) -> String {
 }
 
 /// Imports a snapshot in either format. Returns the number of key records.
-#[doc(hidden)]
 pub fn import_snapshot(
     file: &File,
     new_state: &NewState<'_>,
@@ -109,7 +107,6 @@ pub fn take_base(
 }
 
 /// Makes the files of a new member: a log that begins after the entry `at`, and an empty state.
-#[doc(hidden)]
 pub fn begin(
     disk: Arc<dyn Disk>,
     identity: EngineIdentity,
@@ -135,7 +132,6 @@ pub fn begin(
 }
 
 /// Makes the state durable. After that the member can start.
-#[doc(hidden)]
 pub fn end(mut store: engine::Import) -> Result<(), String> {
     machine::mark_restored(&mut store);
     let members = machine::members(&store);
@@ -149,7 +145,6 @@ pub fn end(mut store: engine::Import) -> Result<(), String> {
 
 /// Raises the newest revision of a finished state as `new_state` says, and compacts the store
 /// there.
-#[doc(hidden)]
 pub fn bump_revision(new_state: &NewState<'_>, store: &mut dyn Store) -> Result<(), String> {
     let mark = store.mark();
     let (revision, compacted) = new_state.revisions(mark.revision.0, mark.compacted.0)?;

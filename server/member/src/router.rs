@@ -308,7 +308,6 @@ pub trait MailboxAccess {
     fn fill(&self, fill: &mut dyn FnMut(&mut Mailbox) -> bool);
 
     /// Whether the edge has not started yet, and so needs no results. This changes only between turns.
-    #[doc(hidden)]
     fn is_dormant(&self) -> bool {
         false
     }

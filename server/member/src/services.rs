@@ -112,11 +112,6 @@ pub struct Reports {
     load: SharedReport,
 }
 
-#[doc(hidden)]
-pub use {
-    EdgeServices as Sessions, ServiceCounts as SessionCounts, ServicesConfig as SessionsConfig,
-};
-
 impl EdgeServices {
     pub fn new(edge: Edge, config: ServicesConfig) -> EdgeServices {
         EdgeServices {
@@ -145,19 +140,16 @@ impl EdgeServices {
     }
 
     /// Which clients are delayed and why, for metrics.
-    #[doc(hidden)]
     pub fn delays(&self) -> Delays {
         Delays { transport: self.context.calls.streams().delays(), ..self.view().delays() }
     }
 
     /// The load since the last call of this method.
-    #[doc(hidden)]
     pub fn take_load(&mut self) -> EdgeLoad {
         EdgeLoad { delays: self.delays(), ..self.context.take_load() }
     }
 
     /// The report of the load that these services give to `ctl top`.
-    #[doc(hidden)]
     pub fn load_report(&self) -> &SharedReport {
         &self.context.reports.load
     }
@@ -176,7 +168,6 @@ impl EdgeServices {
         self.own.expect_answer(self.context.ask_internal(by, query))
     }
 
-    #[doc(hidden)]
     pub fn comparisons(&self) -> &EtcdComparisons {
         &self.context.reports.comparisons
     }

@@ -51,17 +51,12 @@ use crate::metrics::Check;
 use json_gateway::socket::Socket;
 use json_gateway::{Gateway, socket};
 
-#[doc(hidden)]
 pub mod console;
 mod health;
-#[doc(hidden)]
 pub mod http2;
-#[doc(hidden)]
 pub mod io;
-mod old_paths;
 mod path;
 #[cfg(feature = "profiler")]
-#[doc(hidden)]
 pub mod profile;
 mod query;
 mod vars;
@@ -94,7 +89,6 @@ pub trait Probe {
     }
 
     /// Whether this member's disk is full, and the cluster continues without it.
-    #[doc(hidden)]
     fn is_spared(&self) -> bool {
         false
     }
@@ -110,7 +104,6 @@ pub trait Probe {
     /// Counts the result of a health check. A failed check has a reason, which is logged.
     fn checked(&self, check: Check, failure: Option<&str>);
 
-    #[doc(hidden)]
     fn console(&self) -> Option<Rc<console::Console>> {
         None
     }

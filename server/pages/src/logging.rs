@@ -108,7 +108,6 @@ pub fn report_end(sentence: &str, message: &str, fields: &[(&str, &str)]) {
 }
 
 /// Writes a line of the level info to standard error, for a tool that has no log.
-#[doc(hidden)]
 #[track_caller]
 pub fn report_step(format: Format, message: &str, fields: &[(&str, &str)]) {
     let line = line::of_texts(format, "info", message, fields, SystemTime::now());

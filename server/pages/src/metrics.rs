@@ -103,7 +103,6 @@ use attention::Attention;
 use damage::Damage;
 use leadership::Leadership;
 pub use memory::MemorySources;
-#[doc(hidden)]
 pub use memory::{HEAP, Heap};
 use phases::Phases;
 pub use prefixes::{Part, largest};

@@ -23,8 +23,6 @@ use crate::edge_reports::EdgeReports;
 use crate::metrics::Metrics;
 use report::Reporter;
 pub use samples::Samples;
-#[doc(hidden)]
-pub use samples::Samples as History;
 
 pub(crate) mod key_text;
 mod leader_contact;

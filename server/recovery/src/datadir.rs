@@ -44,7 +44,6 @@ mod steps;
 pub mod volumes;
 
 /// Checks that a directory holds a member of Holdfast. Changes nothing.
-#[doc(hidden)]
 pub fn check_has_member(data_dir: &Path) -> Result<(), String> {
     let (layout, place) = (Layout::of(data_dir), data_dir.display());
     if [&layout.member, &layout.side].iter().any(|folder| has_superblock(folder) == Ok(true)) {
@@ -76,7 +75,6 @@ impl DataDir {
     }
 
     /// Like [`DataDir::prepare`], but the error includes its kind.
-    #[doc(hidden)]
     pub fn at(path: &Path) -> Result<DataDir, Cause> {
         let mut warnings = Vec::new();
         match fs::metadata(path) {
@@ -137,7 +135,6 @@ impl DataDir {
     }
 
     /// Like [`DataDir::give_up_files`], but the error includes its kind.
-    #[doc(hidden)]
     pub fn abandon(&self, disk: Arc<FileDisk>) -> Result<(), Cause> {
         within(disk.directory(), |member| lost::decision(member).run())?;
         match lost::room::make_room(&(disk as _)) {
@@ -180,7 +177,6 @@ impl DataDir {
     }
 
     /// Like [`DataDir::open_within`], but the error includes its kind.
-    #[doc(hidden)]
     pub fn acquire(
         &self,
         options: FileOptions,
@@ -220,13 +216,11 @@ impl DataDir {
     }
 
     /// The file which shows that the member has run with an archive, if it has.
-    #[doc(hidden)]
     pub fn archive_mark(&self) -> Option<PathBuf> {
         Some(self.layout.member.join(ARCHIVED)).filter(|mark| mark.exists())
     }
 
     /// Writes that file, for a forced start that leaves `--archive-url` out.
-    #[doc(hidden)]
     pub fn mark_archived(&self) -> io::Result<()> {
         match self.archive_mark() {
             Some(_) => Ok(()),

@@ -65,7 +65,6 @@ pub fn find(config: &Config) -> Result<Option<EtcdDir>, String> {
 }
 
 /// Like [`find`], but the error includes its kind.
-#[doc(hidden)]
 pub fn pending(config: &Config) -> Result<Option<EtcdDir>, Cause> {
     let (layout, wal_dir) = (Layout::of(&config.data_dir), config.wal_dir.as_deref());
     if !is_due(&layout, wal_dir)? {
@@ -88,7 +87,6 @@ pub fn run(config: &Config, disk: &Arc<FileDisk>, etcd: &EtcdDir) -> Result<(), 
 }
 
 /// Like [`run`], but the error includes its kind.
-#[doc(hidden)]
 pub fn perform(config: &Config, disk: &Arc<FileDisk>, etcd: &EtcdDir) -> Result<(), Cause> {
     let layout = Layout::of(&config.data_dir);
     let (start, place) = (Instant::now(), config.data_dir.display());
@@ -161,14 +159,12 @@ fn may_change_members(etcd: &EtcdDir) -> bool {
     etcd.log.entries().flatten().any(|entry| entry.kind == CHANGE)
 }
 
-#[doc(hidden)]
 pub fn identity_of(etcd: &EtcdDir) -> EngineIdentity {
     let whose = etcd.log.metadata();
     EngineIdentity { cluster: ClusterId(whose.cluster), member: MemberId(whose.member) }
 }
 
 /// The members in etcd's database.
-#[doc(hidden)]
 pub fn members_of(etcd: &EtcdDir) -> Vec<Member> {
     let members = etcd.state.members.iter().map(|member| Member {
         id: MemberId(member.id),

@@ -6,12 +6,9 @@
 
 #[cfg(feature = "archive")]
 pub mod archive;
-#[doc(hidden)]
 pub mod archive_folder;
 pub mod datadir;
 pub mod import;
-#[cfg(feature = "archive")]
-mod old_paths;
 pub mod restore;
 #[cfg(test)]
 mod scratch;

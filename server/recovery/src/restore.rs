@@ -66,11 +66,8 @@ mod salvage;
 mod source;
 mod stopped;
 
-#[doc(hidden)]
 pub use check::{Verdict, check_member};
-#[doc(hidden)]
 pub use salvage::{Accepted, Salvaged, salvage_member};
-#[doc(hidden)]
 pub use source::open_snapshot;
 
 /// All restored data counts as this entry. The new log begins after it.

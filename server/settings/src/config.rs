@@ -42,7 +42,6 @@ pub mod ids;
 mod protections;
 mod scan;
 mod sections;
-#[doc(hidden)]
 pub mod size;
 #[cfg(test)]
 mod tests;
@@ -50,7 +49,6 @@ mod text;
 mod url;
 mod value;
 
-#[doc(hidden)]
 pub use flags::nearest;
 pub use gates::{FeatureGates, GATES};
 use scan::{Scanned, Values};
@@ -270,7 +268,6 @@ pub fn from_process() -> Result<Command, ConfigError> {
 type Variables = Vec<(String, String)>;
 
 /// Whether a member would take a setting from the variable with this name.
-#[doc(hidden)]
 pub fn is_setting(variable: &str) -> bool {
     let flag = flags::of_variable(variable).and_then(|name| flags::find(&name));
     // `ETCD_VERSION` is no setting: scripts often use it for the release that they download.

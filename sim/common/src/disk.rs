@@ -283,7 +283,6 @@ impl SimDisk {
     }
 
     /// Adds a durable file under a name that the disk does not have.
-    #[doc(hidden)]
     pub fn put_file(&self, name: &FileName, bytes: Vec<u8>) {
         let mut state = self.lock();
         state.file_next += 1;

@@ -29,5 +29,4 @@ mod world;
 use holdfast_sim::simulator::Simulator;
 
 /// This world, for the commands of the simulator.
-#[doc(hidden)]
 pub const MADSIM: Simulator = Simulator { is_madsim: true, run: run::run, faults: run::faults_of };

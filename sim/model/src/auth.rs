@@ -460,7 +460,6 @@ fn is_inside(key: &[u8], keys: &KeyRange) -> bool {
 }
 
 /// The rules for users while the cluster still follows etcd's log.
-#[doc(hidden)]
 impl Users {
     pub fn all_users(&self) -> impl Iterator<Item = (&String, &BTreeSet<String>)> {
         self.users.iter().map(|(name, user)| (name, &user.roles))

@@ -24,7 +24,6 @@ pub(super) struct EtcdPast {
     reused: BTreeSet<LeaseId>,
 }
 
-#[doc(hidden)]
 impl Model {
     /// The state before the first entry of etcd's log.
     pub fn of_etcd() -> Model {

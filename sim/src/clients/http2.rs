@@ -158,9 +158,6 @@ pub struct Http2Client {
     pings: u64,
 }
 
-#[doc(hidden)]
-pub use Http2Client as Caller;
-
 impl Http2Client {
     /// Begins a new connection. The preface is ready to be sent.
     pub fn new(rng: Rng, habits: Habits) -> Http2Client {

@@ -196,7 +196,6 @@ impl Client {
 }
 
 /// Tells all clients what one client's answer says about leases.
-#[doc(hidden)]
 pub fn share_leases(clients: &mut [Client], client: usize, body: &AnswerBody, query: &Query) {
     match (body, query) {
         (AnswerBody::LeaseGrant { id, .. }, _) => clients[client].granted(id.0),

@@ -11,7 +11,6 @@ use crate::clients::wire::request::op_of;
 use crate::laws::Requests;
 
 /// Finds the client request that belongs to each request of the edge.
-#[doc(hidden)]
 pub struct Asked {
     /// Pairs of edge request and client request, found since the last [`Asked::report`].
     made: Vec<(RequestId, OpId)>,
@@ -22,7 +21,6 @@ pub struct Asked {
     calls: BTreeMap<StreamId, OpId>,
 }
 
-#[doc(hidden)]
 impl Asked {
     /// `last` is the newest request of the edge.
     pub fn new(last: RequestId) -> Asked {

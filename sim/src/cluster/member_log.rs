@@ -9,7 +9,6 @@ use holdfast_member::driver::Driver;
 use crate::hardware::disk::SimDisk;
 use crate::laws::Terms;
 
-#[doc(hidden)]
 pub struct MemberLog<'a> {
     pub driver: &'a Driver,
     pub disk: &'a SimDisk,

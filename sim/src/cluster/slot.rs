@@ -416,7 +416,6 @@ impl Cluster {
 /// The call id of requests that a member sends itself.
 pub(crate) const OWN_CALL: StreamId = StreamId(u64::MAX);
 
-#[doc(hidden)]
 pub fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("no message").to_string()

@@ -226,7 +226,6 @@ fn edge_config(config: &BootConfig, place: usize, answers: &AnswerMemory) -> Edg
     }
 }
 
-#[doc(hidden)]
 pub fn auth_options() -> AuthOptions {
     AuthOptions {
         tokens: TokenOptions::Simple { ttl: TOKEN_TTL },

@@ -22,7 +22,6 @@ use crate::hardware::clock::Moment;
 use crate::model::Model;
 
 /// The checkers of a run with their data, and the violation that ends the run.
-#[doc(hidden)]
 pub struct Verifier {
     history: History,
     model: Model,
@@ -41,7 +40,6 @@ pub struct Verifier {
     healed: BTreeMap<usize, Moment>,
 }
 
-#[doc(hidden)]
 impl Verifier {
     pub fn new(checkers: Checkers, genesis: &[Member], slowest: u64) -> Verifier {
         Verifier {
@@ -226,7 +224,6 @@ pub fn log_place(index: Index) -> Option<usize> {
 ///
 /// # Errors
 /// The member has another entry, or none. That breaks R2 (committed entries never change).
-#[doc(hidden)]
 pub fn commands_of(
     member: usize,
     entry: Option<&Entry>,

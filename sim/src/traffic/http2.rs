@@ -504,7 +504,6 @@ impl TrafficHandler<'_> {
 }
 
 /// The header that contains a token.
-#[doc(hidden)]
 pub fn token_of(by: &Credential) -> Option<(&str, &str)> {
     match by {
         Credential::Token(token) => Some(("token", &token.0)),

@@ -21,7 +21,6 @@ use crate::context::event::{Event, Phase};
 use crate::laws::Seen;
 
 /// Whether a request goes through the log.
-#[doc(hidden)]
 pub fn is_write(query: &Query) -> bool {
     match query {
         Query::Write(write) => !matches!(write, Write::MemberAdd { .. } | Write::MemberChange(_)),

@@ -39,7 +39,6 @@ impl Report {
     }
 
     /// Adds the trace and the violations of a later run of the same seed. `name` names that run.
-    #[doc(hidden)]
     pub fn add_verdict(&mut self, name: &str, next: Report) {
         self.trace = self.trace.rotate_left(1) ^ next.trace;
         let tell = |violation: Violation| {

@@ -61,7 +61,6 @@ use copies::Copies;
 pub use interface::{Counts, Done, Gap, Order, Pace, Question, Seen};
 use keys::Keys;
 use log_objects::OpenLogObject;
-#[doc(hidden)]
 pub use timelines::Fork;
 use timelines::Timelines;
 
@@ -266,13 +265,11 @@ impl Archiver {
 
     /// If this member has begun a new timeline since the last call, returns the reason. `None` also
     /// if the operator has asked for the new history.
-    #[doc(hidden)]
     pub fn take_fork(&mut self) -> Option<Fork> {
         self.timelines.take_fork()
     }
 
     /// The number of a stopping member's entries that it does not know to be archived.
-    #[doc(hidden)]
     pub fn entries_left(&self) -> u64 {
         self.stop.map_or(0, |stop| stop.last.0.saturating_sub(self.stored_upto().0))
     }
@@ -359,7 +356,6 @@ impl Archiver {
     }
 
     /// Records the id that a restore has given the history, if the cluster began with one.
-    #[doc(hidden)]
     pub fn restored(&mut self, inventory: Option<u64>) {
         self.timelines.set_restored(inventory);
     }

@@ -151,7 +151,6 @@ impl Catalog {
     }
 
     /// Finds an earlier timeline that also contains `target`, and whose data `timeline` began without.
-    #[doc(hidden)]
     pub fn hidden_by(&self, timeline: Timeline, target: Target) -> Option<Timeline> {
         let first = self.inventory(timeline)?.bases().first()?.name.end();
         let is_lost = |end: Moment| {

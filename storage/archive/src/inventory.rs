@@ -62,7 +62,6 @@ pub struct Plan {
 impl Plan {
     /// Describes the last revision that this plan restores, as far as the object names show it. The
     /// text ends a sentence that asks the operator for `--to-revision`.
-    #[doc(hidden)]
     pub fn revision_advice(&self) -> String {
         let objects = || std::iter::once(&self.base).chain(&self.logs);
         let end = self.logs.last().unwrap_or(&self.base).name.end();

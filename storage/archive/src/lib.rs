@@ -15,13 +15,8 @@
 pub mod archiver;
 mod backlog;
 pub mod catalog;
-#[doc(hidden)]
 pub mod chain;
 pub mod inventory;
 pub mod log_object;
 pub mod name;
 pub mod time;
-
-mod old_paths;
-#[doc(hidden)]
-pub use old_paths::*;

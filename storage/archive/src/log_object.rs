@@ -44,7 +44,6 @@ fn has_commands(entry: &Entry) -> bool {
 
 /// Identifies an entry with commands by its content. A state's last such entry identifies that
 /// state's history.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Anchor {
     pub index: Index,
@@ -66,7 +65,6 @@ impl Anchor {
 }
 
 /// What a log object says about the content of the log before it.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Link {
     /// The log object has format 1.
@@ -108,7 +106,6 @@ pub struct LogObject {
     /// The entry before the first one.
     pub before: Position,
     /// The last entry with commands before the first one.
-    #[doc(hidden)]
     pub link: Link,
     /// The entries, at least one.
     pub entries: Vec<Dated>,

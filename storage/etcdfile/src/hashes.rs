@@ -14,7 +14,6 @@ use holdfast_bolt::Entry;
 
 use crate::{Database, Error, RecordKey};
 
-#[doc(hidden)]
 impl Database<&File> {
     /// Checks the whole file, as `bbolt check` does. Returns the hash of all buckets.
     pub fn checked_hash(&self) -> Result<u32, holdfast_bolt::Error> {

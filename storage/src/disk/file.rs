@@ -118,13 +118,11 @@ impl FileDisk {
         self.options
     }
 
-    #[doc(hidden)]
     pub fn directory(&self) -> &OpenFolder {
         &self.tree.root
     }
 
     /// Sets the number of files that stay open between operations.
-    #[doc(hidden)]
     pub fn keep_open(&self, files_max: usize) {
         self.descriptors.set_files_max(files_max);
     }

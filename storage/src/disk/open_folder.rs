@@ -31,7 +31,6 @@ use super::{DiskSpace, path_of};
 const FAILED_LOOKS: u32 = 8;
 
 /// An open folder. It remains the same folder even if its path is renamed or replaced.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct OpenFolder {
     path: PathBuf,

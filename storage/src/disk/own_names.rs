@@ -9,7 +9,6 @@ use super::FileName;
 
 impl FileName {
     /// Whether this is one of the names that a member gives to its files.
-    #[doc(hidden)]
     pub fn is_own(&self) -> bool {
         let is_digit = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
         let is_number = |text: &str| text.len() == 16 && text.bytes().all(is_digit);

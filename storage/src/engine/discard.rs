@@ -37,14 +37,12 @@ use crate::values::Values;
 pub(super) const SUFFIX: &str = ".discarded";
 
 impl Engine {
-    #[doc(hidden)]
     pub fn discardable_bytes(&self) -> u64 {
         self.discardable_files().iter().map(|file| file.len).sum()
     }
 
     /// Removes the files of the state, which is lost from then on. Returns false and removes nothing
     /// while a superblock is being written, or a snapshot is arriving.
-    #[doc(hidden)]
     pub fn discard_state(&mut self, ops: &mut Vec<(Token, DiskOp)>) -> bool {
         if self.lacks_state() || self.is_receiving() {
             return false;
@@ -73,7 +71,6 @@ impl Engine {
         true
     }
 
-    #[doc(hidden)]
     pub fn has_discarded_state(&self) -> bool {
         self.remains.as_ref().is_some_and(|remains| remains.marker.is_some())
     }

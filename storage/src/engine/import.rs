@@ -112,7 +112,6 @@ impl Import {
 
     /// Writes the value files on background threads (law 3). A failed write is then noticed some
     /// files later.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_threads(self) -> Import {
         Import { has_threads: true, ..self }
@@ -142,7 +141,6 @@ impl Import {
     }
 
     /// The files of a finished import with their lengths, in the order in which a snapshot offers them.
-    #[doc(hidden)]
     pub fn offered_files(disk: &dyn Disk) -> Result<Vec<(FileName, u64)>, String> {
         let (superblock, _) = Superblock::read(disk).map_err(|fault| fault.to_string())?;
         let mut files = superblock.files(|name, len| {

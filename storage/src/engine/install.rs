@@ -53,7 +53,6 @@ impl Engine {
     }
 
     /// Sets whether a peer accepts several chunks of a snapshot in flight.
-    #[doc(hidden)]
     pub fn set_buffering(&mut self, peer: MemberId, buffers_chunks: bool) {
         self.sender.set_buffering(peer, buffers_chunks);
     }
@@ -88,7 +87,6 @@ impl Engine {
 
     /// Call this while a long message from a peer is arriving. If that peer is sending a snapshot,
     /// the call keeps both sides from timing out.
-    #[doc(hidden)]
     pub fn arriving(&mut self, from: MemberId, out: &mut Vec<(MemberId, Transfer)>) {
         out.extend(self.receiver.arriving(from).map(|have| (from, have)));
     }

@@ -22,7 +22,6 @@ const FORMAT: u32 = 1;
 /// The largest valid size of the file. It has room for a million ids.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KnownPeers {
     /// The birth (id of the data directory) of the member that has written the file.

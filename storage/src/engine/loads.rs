@@ -73,7 +73,6 @@ impl Engine {
     /// Takes the disk operation that loads the values for a waiting command. Call
     /// [`Engine::loaded`] when it has completed. The first call enables loads: from then on
     /// commands wait for them, so call this whenever the core has applied entries.
-    #[doc(hidden)]
     pub fn take_load(&mut self) -> Option<DiskOp> {
         let mut load = self.loads.load();
         if load.stage == Stage::Unused {
@@ -96,7 +95,6 @@ impl Engine {
     }
 
     /// Call this when the disk has completed the operation from [`Engine::take_load`].
-    #[doc(hidden)]
     pub fn loaded(&mut self) {
         self.loads.load().stage = Stage::Ended;
     }

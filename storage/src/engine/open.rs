@@ -50,7 +50,6 @@ impl Engine {
     }
 
     /// Like `exists`, for a caller that has already listed the data folder.
-    #[doc(hidden)]
     pub fn is_among(disk: &dyn Disk, files: &[(FileName, u64)]) -> bool {
         let is_manifest =
             |file: &FileName| matches!(Kind::parse(file.name()), Some((Kind::Manifest, _)));

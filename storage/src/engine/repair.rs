@@ -62,7 +62,6 @@ impl Engine {
     }
 
     /// The files that a start needs for the last durable checkpoint. All are in one folder.
-    #[doc(hidden)]
     pub fn needed_files(&self) -> Vec<FileName> {
         let files = self.durable.state_files();
         files.iter().map(|file| file.file().name.clone()).chain([Superblock::file()]).collect()
@@ -70,7 +69,6 @@ impl Engine {
 
     /// Begins to repair the `missing` files of the state. They were deleted from the disk, but no
     /// read would notice that, because the member still has them open.
-    #[doc(hidden)]
     pub fn files_missing(&mut self, missing: &[FileName]) {
         if missing.is_empty() || self.lacks_state() {
             return;

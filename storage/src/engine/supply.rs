@@ -37,7 +37,6 @@ struct Wanted<'a> {
 
 impl Snapshot {
     /// Whether a reader has found damaged values that have no replacement yet.
-    #[doc(hidden)]
     pub fn lacks_values(&self) -> bool {
         wanted(self).next().is_some()
     }
@@ -47,7 +46,6 @@ impl Snapshot {
     ///
     /// # Errors
     /// No gap can be patched. The text says why.
-    #[doc(hidden)]
     pub fn supply_values(&self, copy: &dyn View, compacted: Revision) -> Result<usize, String> {
         let (newest, gaps) = (copy.mark().revision, wanted(self).collect::<Vec<_>>());
         let (mut records, mut bytes, mut taken) = (BTreeMap::new(), 0, Vec::<Wanted<'_>>::new());

@@ -134,7 +134,6 @@ impl ValueCache {
     }
 
     /// The memory of the key index in the last published state. Any thread may ask for it here.
-    #[doc(hidden)]
     pub fn index_bytes(&self) -> usize {
         self.index_bytes.load(Relaxed)
     }

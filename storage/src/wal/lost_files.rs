@@ -59,7 +59,6 @@ fn has_lost_header(disk: &dyn Disk, segment: &Segment) -> bool {
 
 impl Wal {
     /// Prepares a check of the log's files, which another thread performs.
-    #[doc(hidden)]
     pub fn file_check(&self) -> FileCheck {
         let (needed, witness_writes) = (self.needed_files(), self.witness.writes_at_rest());
         let headless =
@@ -68,7 +67,6 @@ impl Wal {
     }
 
     /// Whether recovery would find the newest durable batch.
-    #[doc(hidden)]
     pub fn has_whole_end(&self) -> bool {
         let newest = self.segments.iter().rfind(|segment| segment.first_number <= self.durable);
         newest.is_some_and(|segment| !self.lost.contains_key(&segment.sequence))
@@ -76,7 +74,6 @@ impl Wal {
 
     /// Replaces the files that a check has found damaged. Returns each fault, with whether its file
     /// had entries.
-    #[doc(hidden)]
     pub fn files_checked(
         &mut self,
         check: FileCheck,

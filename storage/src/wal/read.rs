@@ -94,7 +94,6 @@ impl Wal {
     }
 
     /// The bytes that [`Wal::purge`] would free for `upto`. Segments that are kept for reuse free none.
-    #[doc(hidden)]
     pub fn freed_by_purge(&self, upto: Index) -> u64 {
         self.spares.freed_by(self.purgeable(upto).into_iter().map(|(_, bytes)| bytes))
     }

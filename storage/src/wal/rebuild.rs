@@ -47,13 +47,11 @@ impl Salvage {
     }
 
     /// The file that stores the last entry that the log may have lost, as a leader has named it.
-    #[doc(hidden)]
     pub fn named_tail_file() -> FileName {
         FileName::new("data", "lost-tail")
     }
 
     /// Writes `tail` to the file `data/lost-tail`.
-    #[doc(hidden)]
     pub fn save_named_tail(disk: &dyn Disk, tail: Position) -> Result<(), Fault> {
         let content =
             Salvage { tail: Some(tail), ..Salvage::default() }.encode(Position::default());

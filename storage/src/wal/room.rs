@@ -93,7 +93,6 @@ impl Wal {
     }
 
     /// Whether the disk is too full to write a restart batch, so that no snapshot could be installed.
-    #[doc(hidden)]
     pub fn is_stuck(&self) -> bool {
         let has_room = self.tail.as_ref().is_some_and(|tail| tail.has_room(RESTART_ROOM));
         let waits = self.must_write_first() || self.flights.is_empty() && !self.queue.is_empty();

@@ -47,7 +47,6 @@ pub struct Salvage {
     /// The readable entries that are not in `entries`.
     pub fragments: Fragments,
     /// Whether the entries up to `tail` are missing because the files are a copy.
-    #[doc(hidden)]
     pub is_copy: bool,
 }
 

@@ -326,7 +326,6 @@ impl Wal {
 
     /// Records the end of the log, and that the member is shutting down cleanly. Returns the
     /// recorded batch.
-    #[doc(hidden)]
     pub fn note_stop(&mut self, ops: &mut Vec<(Token, DiskOp)>) -> u64 {
         (self.witness.origin.is_stopped, self.witness.is_outdated) = (true, true);
         self.witness(ops);
@@ -334,20 +333,17 @@ impl Wal {
     }
 
     /// Whether the witness file is up to date, with no write running.
-    #[doc(hidden)]
     pub fn is_witness_at_rest(&self) -> bool {
         self.witness.naming.is_none() && !self.witness.is_outdated
     }
 
     /// Whether the member has started from a copy, and has had no leader since.
-    #[doc(hidden)]
     pub fn is_copy(&self) -> bool {
         self.witness.origin.is_copy
     }
 
     /// Clears the flag that the member has started from a copy. From then on, missing entries count
     /// as lost data.
-    #[doc(hidden)]
     pub fn forget_copy(&mut self, ops: &mut Vec<(Token, DiskOp)>) {
         (self.witness.origin.is_copy, self.witness.is_outdated) = (false, true);
         self.witness(ops);
@@ -366,7 +362,6 @@ impl Wal {
 
     /// Records in the witness file the birth (id of the data directory), and the file ids of the
     /// witness file and the superblock. Blocks if that needs a write.
-    #[doc(hidden)]
     pub fn keep_birth(&mut self, disk: &dyn Disk, birth: u64) -> Result<(), Fault> {
         let mut ops = Vec::new();
         let (witness, files) = (&mut self.witness, Origin::files_on(disk));

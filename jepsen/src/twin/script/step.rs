@@ -74,7 +74,6 @@ pub enum Act {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Tool {
     Ctl,
     Util,
@@ -87,7 +86,6 @@ impl Tool {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct CommandLine {
     pub tool: Tool,
     /// The full name of the command, which the words may abbreviate.

@@ -25,39 +25,33 @@ const REFUSING_TIME: Duration = Duration::from_secs(1);
 impl Streams {
     /// Lets the connections share a pool of `request_bytes` and one of `unsent_bytes`
     /// (`grpc/pools.rs`). Without this, each connection has only the limits of its options.
-    #[doc(hidden)]
     pub fn sharing_memory(self, request_bytes: usize, unsent_bytes: usize) -> Streams {
         Streams { pools: Some(RefCell::new(Pools::new(request_bytes, unsent_bytes))), ..self }
     }
 
     /// Counts the connections' memory against a ceiling. It needs [`Streams::sharing_memory`].
-    #[doc(hidden)]
     pub fn below(self, ceiling: Ceiling) -> Streams {
         Streams { ceiling, ..self }
     }
 
     /// Whether the connection of a call is above its share of the memory ceiling, and so gets no
     /// more memory (`grpc/ceiling.rs`).
-    #[doc(hidden)]
     pub fn is_above_share(&self, stream: StreamId) -> bool {
         self.with_owner(stream, |shared, _| shared.connection.borrow().is_refused()) == Some(true)
     }
 
     /// See [`Ceiling::set_over_budget`].
-    #[doc(hidden)]
     pub fn is_over_budget(&self) -> bool {
         self.ceiling.is_over_budget()
     }
 
     /// Sets the memory that the services hold for a call, in addition to the fixed amount per call.
-    #[doc(hidden)]
     pub fn set_held(&self, stream: StreamId, bytes: usize) {
         self.with_owner(stream, |shared, slot| {
             shared.connection.borrow_mut().set_of_services(slot, bytes);
         });
     }
 
-    #[doc(hidden)]
     pub fn connection(&self, stream: StreamId) -> ConnectionId {
         let id = |shared: &SharedConnection, _| ConnectionId {
             number: shared.number,
@@ -68,7 +62,6 @@ impl Streams {
 
     /// The most bytes that the services should send on a stream now. 0 means that the stream is
     /// full: the services get `Writable` when it has room again.
-    #[doc(hidden)]
     pub fn room(&self, stream: StreamId) -> usize {
         let Some(mut pools) = self.pools.as_ref().map(RefCell::borrow_mut) else {
             return usize::MAX;
@@ -88,14 +81,12 @@ impl Streams {
 
     /// Counts a call that is refused for overload, before its reply. Such calls slow their connection
     /// down (law 4 of `grpc/pools.rs`).
-    #[doc(hidden)]
     pub fn count_refusal(&self, stream: StreamId) {
         self.with_owner(stream, |shared, _| shared.refusals.update(|it| it.saturating_add(1)));
         self.refusing_until.set(self.now() + REFUSING_TIME);
     }
 
     /// Like [`Streams::drain`], for the connection of one open call.
-    #[doc(hidden)]
     pub fn drain_connection_of(&self, stream: StreamId) {
         self.with_owner(stream, |shared, _| {
             shared.draining.set(true);
@@ -109,7 +100,6 @@ impl Streams {
         self.now() < self.refusing_until.get()
     }
 
-    #[doc(hidden)]
     pub fn delays(&self) -> TransportDelays {
         self.pools.as_ref().map_or_else(TransportDelays::default, |pools| pools.borrow().delays)
     }

@@ -72,12 +72,9 @@ pub enum Action {
     /// Replaces a member that has lost its data.
     MemberReplace,
     /// `takeover status`, or a step towards a cluster in which all members run this program.
-    #[doc(hidden)]
     Takeover(Option<Program>),
-    #[doc(hidden)]
     Top,
     /// Serves the console on this machine.
-    #[doc(hidden)]
     Console,
 }
 

@@ -38,7 +38,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_core::store::Fault;
-use holdfast_host::start::supervisor::{Ended, Signals};
+use holdfast_host::start::supervisor::Signals;
 use holdfast_host::start::{connections_max, tell_service_manager};
 use holdfast_member::config::STREAM_BYTES_MAX;
 use holdfast_member::reception::{
@@ -90,10 +90,10 @@ struct Started {
 ///
 /// # Errors
 /// The flags do not fit together, no member is named, or an address cannot be listened on.
-pub async fn run(flags: &Flags, mut signals: Signals) -> Result<Ended, Fault> {
+pub async fn run(flags: &Flags, mut signals: Signals) -> Result<i32, Fault> {
     let started = tokio::select! {
         biased;
-        signal = signals.next() => return Ok(Ended::Signal(signal)),
+        signal = signals.next() => return Ok(signal),
         started = start(flags) => started?,
     };
     let Started { proxy, mut listener, port, reception } = started;
@@ -126,7 +126,7 @@ pub async fn run(flags: &Flags, mut signals: Signals) -> Result<Ended, Fault> {
     };
     // Watches do not end by themselves, so this wait has a limit.
     let _ = tokio::time::timeout(DRAIN, gone).await;
-    Ok(Ended::Signal(signal))
+    Ok(signal)
 }
 
 async fn start(flags: &Flags) -> Result<Started, Fault> {

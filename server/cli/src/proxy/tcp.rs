@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_core::store::Fault;
-use holdfast_host::start::supervisor::{Ended, Signals};
+use holdfast_host::start::supervisor::Signals;
 use holdfast_host::start::{connections_max, tell_service_manager};
 use holdfast_net::runtime::Runtime;
 use holdfast_net::runtime::address::{address_and_path, resolvable};
@@ -91,10 +91,10 @@ struct Gateway {
 ///
 /// # Errors
 /// The flags name no member, or the gateway cannot listen on its address.
-pub async fn run(flags: &Flags, mut signals: Signals) -> Result<Ended, Fault> {
+pub async fn run(flags: &Flags, mut signals: Signals) -> Result<i32, Fault> {
     let started = tokio::select! {
         biased;
-        signal = signals.next() => return Ok(Ended::Signal(signal)),
+        signal = signals.next() => return Ok(signal),
         started = start(flags) => started?,
     };
     let (gateway, mut listener) = started;
@@ -107,7 +107,7 @@ pub async fn run(flags: &Flags, mut signals: Signals) -> Result<Ended, Fault> {
         };
         let (accepted, place) = tokio::select! {
             biased;
-            signal = signals.next() => return Ok(Ended::Signal(signal)),
+            signal = signals.next() => return Ok(signal),
             next = next => next,
         };
         match accepted {

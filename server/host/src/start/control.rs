@@ -107,7 +107,6 @@ impl Control {
     }
 
     /// Blocks the thread of a ready member during `work`. That thread must not be the caller's.
-    #[doc(hidden)]
     pub async fn frozen<T>(&self, work: impl Future<Output = T>) -> T {
         let (_thaw, thawed) = mpsc::channel();
         drop(self.requests.get().map(|queue| queue.send(Request::Freeze(thawed))));
@@ -115,7 +114,6 @@ impl Control {
     }
 
     /// Drops all messages between a ready member and its peers during `work`.
-    #[doc(hidden)]
     pub async fn isolated<T>(&self, work: impl Future<Output = T>) -> T {
         self.isolations.fetch_add(1, Ordering::Relaxed);
         let _isolation = Isolation(&self.isolations);

@@ -40,8 +40,6 @@ use tracing::warn;
 
 use super::connection::{PeerListener, PeerNetwork, Unreached, receive};
 use super::late_names;
-#[doc(hidden)]
-pub use super::old_paths::{begin, join};
 
 /// The longest wait for each step of a peer's answer.
 const PATIENCE: Duration = Duration::from_secs(5);

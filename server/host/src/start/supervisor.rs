@@ -35,19 +35,9 @@ use tracing::info;
 
 use super::control::{Control, Failure};
 use super::descriptors::Shares;
-#[doc(hidden)]
-pub use super::old_paths::{supervise, unless_stopped};
 use super::serving::{FurtherEdges, serve_until_stopped};
 use crate::edge_threads::EdgeThreads;
 use crate::features::archive;
-
-#[derive(Debug)]
-pub enum Ended {
-    /// This signal has arrived, and the member has stopped gracefully.
-    Signal(i32),
-    /// A fault has occurred, after which the member's work cannot be trusted.
-    Fault(Fault),
-}
 
 pub struct ProcessConfig {
     pub member: MemberConfig,
@@ -64,12 +54,11 @@ pub struct ProcessConfig {
 ///
 /// # Errors
 /// The errors of `task`. Or the event loop or the signal handlers cannot be set up.
-pub fn run(task: impl AsyncFnOnce(Signals) -> Result<Ended, Fault>) -> Result<Ended, Fault> {
+pub fn run<T>(task: impl AsyncFnOnce(Signals) -> Result<T, Fault>) -> Result<T, Fault> {
     LocalSet::new().block_on(&event_loop()?, async { task(Signals::listen()?).await })
 }
 
 /// The event loop for the thread of a member's driver.
-#[doc(hidden)]
 pub fn event_loop() -> Result<Runtime, Fault> {
     crate::event_loop::new()
         .map_err(|error| Fault::system("cannot start the event loop", "the process", error))
@@ -210,7 +199,6 @@ pub struct Signals {
 
 impl Signals {
     /// Takes SIGTERM and SIGINT for the rest of the process's life.
-    #[doc(hidden)]
     pub fn listen() -> Result<Signals, Fault> {
         let listen = |kind| {
             signal(kind)

@@ -57,9 +57,6 @@ pub enum Done {
     Signed(Option<Secret>),
 }
 
-#[doc(hidden)]
-pub use {InlineVault as InlineCrypto, ThreadVault as CryptoThread, Vault as CryptoWorker};
-
 /// Supplies random bytes and the time, and does slow work in the background.
 pub trait Vault {
     /// Fills `bytes` with random data that nobody can guess.

@@ -96,20 +96,17 @@ impl Making {
 
     /// Lets the snapshot wait this long for the repair of each damaged place. Call
     /// [`Making::tick`] before each [`Making::next`].
-    #[doc(hidden)]
     #[must_use]
     pub fn with_patience(self, patience: Duration) -> Making {
         Making { patience, ..self }
     }
 
     /// Advances the time to `now`, on any monotonic clock.
-    #[doc(hidden)]
     pub fn tick(&mut self, now: Instant) {
         self.now = now;
     }
 
     /// The time until [`Making::next`] retries after damage. Zero if it awaits no repair.
-    #[doc(hidden)]
     pub fn pause(&self) -> Duration {
         self.retry_at.max(self.now).since(self.now)
     }

@@ -14,7 +14,6 @@ use holdfast_etcdfile::{
     Alarm, ConfState, Lease, Member, Permission, Role, State, User, UserOptions,
 };
 
-#[doc(hidden)]
 pub fn of(view: &dyn View) -> State {
     let (mark, membership) = (view.mark(), machine::membership(view));
     let ids = |is_learner| {

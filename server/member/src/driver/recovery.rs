@@ -158,7 +158,6 @@ fn raise_if_needed(
 ///
 /// # Errors
 /// The copy lacks a file of its state, or the disk fails.
-#[doc(hidden)]
 pub fn complete_copied_log(
     disk: &Arc<dyn Disk>,
     identity: WalIdentity,
@@ -179,7 +178,6 @@ fn list_data(disk: &dyn Disk) -> Result<Vec<(FileName, u64)>, Fault> {
 
 /// Whether a start was refused because the member has lost its term and vote, or its birth (random
 /// id of the data directory). It can return only under a new id.
-#[doc(hidden)]
 pub fn has_lost_identity(fault: &Fault) -> bool {
     matches!(fault.kind, FaultKind::LostVote | FaultKind::LostBirth)
 }

@@ -107,7 +107,7 @@ impl Driver {
             self.output.orders.extend(out.messages.into_iter().map(send));
             has_mended = out.has_mended;
             if out.wants_checkpoint {
-                self.step(now, Input::CheckpointUnusable);
+                self.step(now, Input::CheckpointWanted);
             }
         }
         self.repairs.has_lost_entries &= self.node.virtual_tail().is_some();

@@ -27,7 +27,6 @@ pub enum LogEnd {
 
 impl LogEnd {
     /// Returns the next state of this step. Call it after each turn.
-    #[doc(hidden)]
     pub fn advanced(self, driver: &mut Driver, now: Instant) -> LogEnd {
         let is_at_rest = driver.wal.is_witness_at_rest();
         match self {

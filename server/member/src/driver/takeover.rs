@@ -21,7 +21,6 @@ use super::Driver;
 const CATCH_UP: Duration = Duration::from_secs(120);
 
 /// A snapshot that a leader must send to an etcd.
-#[doc(hidden)]
 pub struct Shipment {
     pub from: MemberId,
     pub to: MemberId,
@@ -38,13 +37,11 @@ pub(super) struct EtcdShipments {
 
 impl Driver {
     /// Takes the snapshots to send after a turn. [`Driver::shipped_to_etcd`] must follow for each.
-    #[doc(hidden)]
     pub fn take_shipments(&mut self) -> Vec<Shipment> {
         std::mem::take(&mut self.etcd_shipments.wanted)
     }
 
     /// Reports the end of a snapshot transfer to an etcd. Call it between two turns.
-    #[doc(hidden)]
     pub fn shipped_to_etcd(&mut self, now: Instant, to: MemberId, complete: bool) {
         let until = if complete { now + CATCH_UP } else { now };
         self.etcd_shipments.kept.entry(to).and_modify(|kept| kept.1 = until);

@@ -31,7 +31,6 @@ pub struct EdgeConfig {
     /// The memory for answers, shared by all edges of the member.
     pub answers: AnswerMemory,
     /// The memory for waiting writes, shared by all edges of the member.
-    #[doc(hidden)]
     pub writes: WriteMemory,
     /// Makes the id of a member that is added now with these peer URLs.
     pub member_id: fn(&[String]) -> MemberId,

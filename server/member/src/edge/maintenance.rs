@@ -30,7 +30,6 @@ pub(super) fn status(state: &MemberState, config: &EdgeConfig) -> StatusAnswer {
 
 /// The size of the store in Status and in the metrics. An empty store reports one record's
 /// overhead, because scripts divide by the size and JSON omits a 0. The quota uses `stored_bytes`.
-#[doc(hidden)]
 pub fn reported_size(stored_bytes: u64) -> u64 {
     stored_bytes.max(machine::RECORD_OVERHEAD)
 }

@@ -36,7 +36,6 @@ pub trait PeerHttpHandler {
 
 impl Peers {
     /// Sets the HTTP handler. Without one, each HTTP request is refused.
-    #[doc(hidden)]
     pub fn set_http(&self, http_requests: Box<dyn PeerHttpHandler>) {
         // Called once. A second call would have no effect.
         let _ = self.http_requests.set(http_requests);

@@ -91,7 +91,6 @@ impl Peers {
     }
 
     /// Sets the links to etcd, before the member's tasks first run.
-    #[doc(hidden)]
     pub fn set_etcd(&self, links: Rc<dyn EtcdLinks>) {
         // Called once. A second call would have no effect.
         let _ = self.etcd.set(links);

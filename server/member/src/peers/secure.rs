@@ -55,7 +55,6 @@ impl Peers {
     }
 
     /// Connects to a peer's address for another protocol. Warns if TLS fails.
-    #[doc(hidden)]
     pub async fn connect<R: Runtime>(
         &self,
         runtime: &R,

@@ -19,7 +19,6 @@ use holdfast_etcdfile::{Database, State, database_bytes};
 use super::{NewState, Progress, REPORT_EACH, fault_of, text};
 
 /// Imports everything in the database except alarms and members. Returns the number of key records.
-#[doc(hidden)]
 pub fn import<S: ReadAt>(
     database: &Database<S>,
     state: &State,
@@ -84,7 +83,6 @@ fn take_state(import: &mut Import, store: &mut dyn Store, state: &State) -> Resu
 }
 
 /// The permissions of a role, in etcd's order.
-#[doc(hidden)]
 pub fn permissions_of(role: &holdfast_etcdfile::Role) -> Vec<Permission> {
     let permissions = role.permissions.iter().map(|permission| Permission {
         key: Bytes::copy_from_slice(&permission.key),

@@ -30,11 +30,9 @@ pub trait Observer {
     fn turned(&self, status: &Status, facts: &[Fact]);
 
     /// Called before each turn of the driver. The simulator checks its laws here.
-    #[doc(hidden)]
     fn before_turn(&self, _driver: &Driver) {}
 
     /// Called after each turn that has succeeded, before its output is handed out.
-    #[doc(hidden)]
     fn after_turn(&self, _driver: &Driver) {}
 
     /// Called with the changes that were published and the newest revision.
@@ -49,7 +47,6 @@ pub trait Observer {
     fn warn(&self, message: &str);
 
     /// Called with a warning of the first edge, which compares the data of the members.
-    #[doc(hidden)]
     fn warn_of_edge(&self, message: &str) {
         self.warn(message);
     }

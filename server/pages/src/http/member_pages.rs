@@ -37,8 +37,6 @@ use crate::http::{
     self, AcceptedConnection, HttpOptions, Probe, Relaying, Surface, Transport, Versions, Visitor,
 };
 use crate::metrics::{Check, Metrics, StoreFacts, largest};
-#[doc(hidden)]
-pub use {crate::http::old_paths::accept, MemberHttpHandler as HttpGate};
 
 /// Gives health checks and metrics their access to a member.
 pub struct MemberProbe {

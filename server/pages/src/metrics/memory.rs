@@ -20,7 +20,6 @@ pub struct MemorySources {
     pub budget_bytes: usize,
     pub cache: Arc<ValueCache>,
     pub answers: AnswerMemory,
-    #[doc(hidden)]
     pub connections: Ceiling,
 }
 

@@ -209,7 +209,6 @@ pub fn check_usable(wal_dir: &Path) -> Result<(), String> {
 }
 
 /// Like [`check_usable`], but the error includes its kind.
-#[doc(hidden)]
 pub fn refuse_unusable(wal_dir: &Path) -> Result<(), Cause> {
     let all = Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK;
     match fs::read_dir(wal_dir).and_then(|_| Ok(accessat(CWD, wal_dir, all, AtFlags::EACCESS)?)) {

@@ -8,7 +8,6 @@ use super::scan::Values;
 use super::{Config, InitialMember, NO_MACHINE, build};
 
 /// The flags that determine the ids of a member and of its new cluster.
-#[doc(hidden)]
 pub struct InitialFlags<'a> {
     pub name: &'a str,
     /// `--initial-advertise-peer-urls`

@@ -20,7 +20,6 @@ pub fn version() -> String {
     version_of_commit(GIT_SHA)
 }
 
-#[doc(hidden)]
 pub fn version_of_commit(commit: &str) -> String {
     format!(
         "etcd Version: {SERVER_VERSION}\n\

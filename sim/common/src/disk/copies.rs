@@ -16,13 +16,11 @@ impl State {
 
 impl SimDisk {
     /// The bytes of an open file, whatever its name is by now. `None` if it was removed.
-    #[doc(hidden)]
     pub fn content_of_inode(&self, inode: u64) -> Option<Vec<u8>> {
         self.lock().files.get(&inode).map(|file| file.bytes.clone())
     }
 
     /// Writes a durable file. An existing file keeps its inode if `is_in_place`, as with `cp`.
-    #[doc(hidden)]
     pub fn unpack(&self, name: &FileName, bytes: Vec<u8>, is_in_place: bool) {
         let mut state = self.lock();
         let kept = state.names.get(name).copied().filter(|_| is_in_place);
@@ -37,13 +35,11 @@ impl SimDisk {
     }
 
     /// Whether a power failure would leave this file unchanged.
-    #[doc(hidden)]
     pub fn is_synced(&self, name: &FileName) -> bool {
         self.lock().is_durable(name, None).is_ok()
     }
 
     /// Whether a starting member has moved aside a file with these bytes.
-    #[doc(hidden)]
     pub fn has_kept_aside(&self, bytes: &[u8]) -> bool {
         self.lock().aside.iter().any(|kept| kept == bytes)
     }

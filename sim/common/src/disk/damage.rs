@@ -135,7 +135,6 @@ impl SimDisk {
     }
 
     /// The process has ended, so it has no file open any more.
-    #[doc(hidden)]
     pub fn close_files(&self) {
         self.lock().unlinked.clear();
     }
@@ -147,26 +146,22 @@ impl SimDisk {
     }
 
     /// Whether a read has met an unreadable sector since the last call.
-    #[doc(hidden)]
     pub fn take_failed_read(&self) -> bool {
         std::mem::take(&mut self.lock().has_failed_read)
     }
 
     /// Makes the sectors readable again that were set to fail once.
-    #[doc(hidden)]
     pub fn end_transient_errors(&self) {
         for file in self.lock().files.values_mut() {
             file.marks.retain(|_, mark| *mark != Mark::UnreadableOnce);
         }
     }
 
-    #[doc(hidden)]
     pub fn has_had_damage(&self) -> bool {
         !self.lock().damaged.is_empty()
     }
 
     /// Whether a file with log entries has ever been damaged.
-    #[doc(hidden)]
     pub fn has_had_damaged_log(&self) -> bool {
         self.log_damages() > 0
     }
@@ -177,14 +172,12 @@ impl SimDisk {
     }
 
     /// Whether this disk has failed since the member started, and `fault` names that I/O error.
-    #[doc(hidden)]
     pub fn explains(&self, fault: &Fault, failures_at_start: u64) -> bool {
         self.failures() > failures_at_start && fault.cause.contains("(os error 5)")
     }
 
     /// Whether lack of space on this full disk excuses a failed start. Only a first start and a start
     /// with damaged files need room.
-    #[doc(hidden)]
     pub fn lacks_room_to_start(&self, fault: &Fault, is_damaged: bool) -> bool {
         // A repaired member's log may still have damaged entries below the checkpoint. The next
         // start replaces that log, which needs room.
@@ -199,20 +192,17 @@ impl SimDisk {
     }
 
     /// Whether the running process may write to a file of the log that is cut or gone.
-    #[doc(hidden)]
     pub fn has_lost_log_file(&self) -> bool {
         self.has_lost_file(|_, name| name.folder() == "wal")
     }
 
     /// Like [`SimDisk::has_lost_log_file`], until the process reports that it has repaired the loss.
-    #[doc(hidden)]
     pub fn has_unrepaired_log_file(&self) -> bool {
         self.has_lost_file(|state, name| name.folder() == "wal" && !state.replaced.contains(name))
     }
 
     /// Records that the process has reported a repair at `place`. The report is trusted: a false
     /// one shows up when a later fault loses a write.
-    #[doc(hidden)]
     pub fn note_repair(&self, place: &str) {
         let mut state = self.lock();
         let file = state.damaged.iter().find(|file| place.starts_with(&file.to_string())).cloned();
@@ -227,7 +217,6 @@ impl SimDisk {
     }
 
     /// Whether the running process may still use a value file that is gone.
-    #[doc(hidden)]
     pub fn has_lost_value_file(&self) -> bool {
         self.lock().unlinked.iter().any(|name| name.name().ends_with(".values"))
     }

@@ -48,25 +48,21 @@ struct Faked {
 
 impl SimDisk {
     /// Sets how the disk fails from now on. The write of an earlier faked flush becomes durable.
-    #[doc(hidden)]
     pub fn set_failure(&self, failure: Option<Failure>) {
         let failures = &mut self.lock().failures;
         (failures.armed, failures.faked) = (failure, Vec::new());
     }
 
     /// How often a failure has had an effect.
-    #[doc(hidden)]
     pub fn failures(&self) -> u64 {
         self.lock().failures.effects
     }
 
-    #[doc(hidden)]
     pub fn has_faked_flush(&self) -> bool {
         !self.lock().failures.faked.is_empty()
     }
 
     /// Loses the write whose flush was faked. The caller must cut the power at once.
-    #[doc(hidden)]
     pub fn admit_faked_flush(&self) {
         self.lock().lose_faked_flush();
     }

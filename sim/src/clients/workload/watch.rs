@@ -282,7 +282,6 @@ impl WatchClient {
     }
 
     /// Describes what the client still waits for, if anything.
-    #[doc(hidden)]
     pub fn missing_events(&self, model: &Model) -> Option<String> {
         let owed = self.watchers().find_map(|(spec, next)| {
             let mut changes = model.changes_from(next).iter();
@@ -349,7 +348,6 @@ impl WatchClient {
 }
 
 /// Whether the response cancels a watcher with `DataLoss`, because a value stays damaged.
-#[doc(hidden)]
 pub fn is_for_damage(response: &WatchResponse) -> bool {
     response.canceled && response.cancel_reason.contains("code = DataLoss")
 }

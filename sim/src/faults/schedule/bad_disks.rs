@@ -47,7 +47,6 @@ pub enum Files {
 
 impl BadDisk {
     /// Draws one fault of a seed. Each seed weights the kinds of faults differently.
-    #[doc(hidden)]
     pub fn draw(seed: u64, rng: &mut Rng) -> BadDisk {
         let kinds = weighted_kinds(&mut RngPurpose::BadDisks.rng(seed).fork(1).fork(0));
         match kinds[rng.below(kinds.len() as u64) as usize] {
@@ -57,7 +56,6 @@ impl BadDisk {
     }
 
     /// The fault's label in the table of counts.
-    #[doc(hidden)]
     pub fn name(self) -> String {
         match self {
             BadDisk::Damage { damage, .. } => format!("{damage:?}"),

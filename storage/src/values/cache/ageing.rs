@@ -14,12 +14,10 @@ use bytes::Bytes;
 use super::{Generation, ValueCache, lock};
 
 impl ValueCache {
-    #[doc(hidden)]
     pub const AGEING_PERIOD: Duration = Duration::from_secs(10);
 
     /// Drops the items that have been unused for too long (law 4 of the cache). Call it every
     /// [`ValueCache::AGEING_PERIOD`], on a background thread, because it frees and copies items.
-    #[doc(hidden)]
     pub fn age(&self) {
         let newest = Generation(self.generations.load(Relaxed).wrapping_sub(1));
         let (mut bytes, mut peak_bytes) = (0, 0);
