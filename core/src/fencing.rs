@@ -60,7 +60,11 @@ pub(crate) struct Fencing {
 }
 
 impl Fencing {
-    pub fn new(now: Instant, mut disputes: Disputes, advertised: Option<&Advertised>) -> Fencing {
+    pub(crate) fn new(
+        now: Instant,
+        mut disputes: Disputes,
+        advertised: Option<&Advertised>,
+    ) -> Fencing {
         let placement = Placement::new(now, disputes.listed(), advertised);
         disputes.name_urls(placement.urls_in_doubt());
         let (routes, comparisons) = Default::default();
@@ -68,17 +72,17 @@ impl Fencing {
     }
 
     /// The reason why this member is fenced, if it is.
-    pub fn fence(&self) -> Option<Finding> {
+    pub(crate) fn fence(&self) -> Option<Finding> {
         self.findings.with(Consequence::Fenced)
     }
 
-    pub fn listens_to(&self, peer: MemberId) -> bool {
+    pub(crate) fn listens_to(&self, peer: MemberId) -> bool {
         self.fence().is_none() && !self.comparisons.is_contradicted_by(peer)
     }
 
     /// Whether root may save a snapshot of this fenced member. An empty or partial state is refused: its
     /// snapshot could overwrite a good backup, and it may lack the entry that enabled authentication.
-    pub fn offers_rescue(&self, state: Mark, raft: &Raft) -> bool {
+    pub(crate) fn offers_rescue(&self, state: Mark, raft: &Raft) -> bool {
         self.fence().is_some_and(|finding| finding != Finding::Empty)
             && !raft.lacks_state()
             && self.disputes.has_replayed(state)
@@ -86,7 +90,7 @@ impl Fencing {
     }
 
     /// A peer has introduced itself, whether this member has accepted it or not.
-    pub fn met(&mut self, node: &NodeContext<'_>, intro: Introduction, raft: &mut Raft) {
+    pub(crate) fn met(&mut self, node: &NodeContext<'_>, intro: Introduction, raft: &mut Raft) {
         if self.disputes.lists(intro.peer) {
             self.placement.meet_peer(node.now);
         }
@@ -97,21 +101,21 @@ impl Fencing {
 
     /// Notes that a peer has seen another process with this member's id. The connections must be
     /// told in this turn, so that they accept no further messages.
-    pub fn meet_clone(&mut self, now: Instant) {
+    pub(crate) fn meet_clone(&mut self, now: Instant) {
         self.placement.meet_clone(now);
         self.findings.is_due = true;
     }
 
     /// Notes a message from a peer. If the peer dialled the connection, it has reached this process
     /// at the member's address, which ends any suspicion of being a clone.
-    pub fn note_arrival(&mut self, from: MemberId) {
+    pub(crate) fn note_arrival(&mut self, from: MemberId) {
         if self.routes.of(from) != Route::Shared {
             self.placement.confirm();
         }
     }
 
     /// Called once per heartbeat, because evidence expires.
-    pub fn tick(
+    pub(crate) fn tick(
         &mut self,
         node: &NodeContext<'_>,
         is_removed: impl Fn(MemberId) -> bool,

@@ -192,7 +192,7 @@ impl Default for Limits {
 impl Limits {
     /// The largest client command in the log, in bytes. The edge checks the size as etcd counts it.
     /// This limit adds room for Holdfast's longer encoding, and for the command's user.
-    pub fn command_bytes_max(&self) -> usize {
+    pub(crate) fn command_bytes_max(&self) -> usize {
         let overhead = self.txn_ops_max.saturating_mul(64).saturating_add(1024);
         self.request_bytes_max.saturating_add(overhead)
     }

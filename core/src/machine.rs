@@ -52,7 +52,7 @@ mod member;
 mod precheck;
 mod put;
 pub mod raise;
-pub mod rights;
+pub(crate) mod rights;
 pub mod takeover;
 mod task;
 mod txn;

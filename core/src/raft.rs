@@ -52,13 +52,13 @@ use duties::{Condition, Conditions, Duty};
 pub mod duties;
 mod fingerprints;
 mod fitness;
-pub mod log;
+pub(crate) mod log;
 mod membership;
 pub mod message;
 mod older_copy;
 mod raw;
 mod read_requests;
-pub mod reads;
+pub(crate) mod reads;
 mod repair;
 mod slow_disks;
 mod validation;
@@ -228,7 +228,7 @@ impl Raft {
     }
 
     /// Whether entries wait for the next log batch, so that further entries can join that batch.
-    pub fn is_appending(&self) -> bool {
+    pub(crate) fn is_appending(&self) -> bool {
         !self.raw.new_entries().is_empty()
     }
 
@@ -403,7 +403,7 @@ impl Raft {
 
     /// The leader's process has ended. A follower stops counting on it, so it grants votes to others
     /// at once. Returns whether this member may ask for votes itself.
-    pub fn leader_ended(&mut self) -> bool {
+    pub(crate) fn leader_ended(&mut self) -> bool {
         if self.role() == Role::Leader || self.is_installing() {
             return false;
         }
@@ -474,7 +474,7 @@ impl Raft {
     /// Whether the current term and this member's vote in it are durable. A candidate asks the
     /// others for their votes only after that. The only voter asks nobody, so it can lead in a term
     /// that is not durable yet.
-    pub fn is_term_durable(&self) -> bool {
+    pub(crate) fn is_term_durable(&self) -> bool {
         self.durable_vote.0 == self.term()
     }
 
@@ -557,7 +557,7 @@ impl Raft {
         self.raw.log()
     }
 
-    pub fn log_mut(&mut self) -> &mut Log {
+    pub(crate) fn log_mut(&mut self) -> &mut Log {
         self.raw.log_mut()
     }
 

@@ -1,6 +1,6 @@
 //! Small tools that know nothing of keys or consensus.
 
-pub mod ageing;
+pub(crate) mod ageing;
 pub mod answer_memory;
 pub mod arena;
 pub mod ascending;

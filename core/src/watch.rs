@@ -13,7 +13,7 @@
 //! gives one response with header r5 and one event.
 
 mod catchup;
-pub mod hub;
+pub(crate) mod hub;
 mod index;
 mod inline_queue;
 mod interval;

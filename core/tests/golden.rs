@@ -28,9 +28,9 @@
 //! r3, version 2, lease 7.
 
 mod golden {
-    pub mod auth;
-    pub mod parse;
-    pub mod world;
+    pub(crate) mod auth;
+    pub(crate) mod parse;
+    pub(crate) mod world;
 }
 mod runner;
 

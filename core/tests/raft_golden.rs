@@ -69,11 +69,11 @@
 //! `show` that members with the same applied entries have equal states.
 
 mod raft_golden {
-    pub mod asserts;
-    pub mod disk;
-    pub mod script;
-    pub mod show;
-    pub mod world;
+    pub(crate) mod asserts;
+    pub(crate) mod disk;
+    pub(crate) mod script;
+    pub(crate) mod show;
+    pub(crate) mod world;
 }
 mod runner;
 

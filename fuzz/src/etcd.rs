@@ -19,7 +19,7 @@ use crate::patch::patched;
 
 /// Separates the parts of an input. UTF-8 never has this byte, and even the largest protobuf
 /// varints can be written without it.
-pub const SEPARATOR: u8 = 0xfe;
+pub(crate) const SEPARATOR: u8 = 0xfe;
 
 const NAME: &str = "0000000000000000-0000000000000000.wal";
 

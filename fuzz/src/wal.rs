@@ -15,7 +15,7 @@ use holdfast_storage::wal::{LogInspection, Wal, WalIdentity, WalOptions, fuzz_re
 use crate::patch::patched;
 
 /// If an input begins with this byte, its other bytes are used as a segment.
-pub const RAW: u8 = 0xff;
+pub(crate) const RAW: u8 = 0xff;
 /// This bit of the first byte makes patches change batches, not files, and corrects the checksums.
 const FORGES: u8 = 2;
 /// The bit that selects the reader of `util check` instead of recovery.

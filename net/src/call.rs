@@ -145,7 +145,7 @@ impl Method {
     }
 
     /// Whether some method of this service (`etcdserverpb.KV`) is served.
-    pub fn is_service(service: &str) -> bool {
+    pub(crate) fn is_service(service: &str) -> bool {
         let of = |path: &str| path[1..].rsplit_once('/').is_some_and(|(of, _)| of == service);
         Method::PATHS.iter().any(|(_, path)| of(path))
     }

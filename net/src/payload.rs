@@ -152,7 +152,7 @@ impl PayloadBuilder {
 
     /// How many bytes of `piece` [`PayloadBuilder::share`] would not copy: all or none.
     #[inline]
-    pub fn shared_len(&self, piece: &Bytes) -> usize {
+    pub(crate) fn shared_len(&self, piece: &Bytes) -> usize {
         if self.shares && piece.len() >= SHARED_BYTES { piece.len() } else { 0 }
     }
 
@@ -186,7 +186,7 @@ impl PayloadBuilder {
     }
 
     /// The payload as one buffer. The builder must not have shared anything.
-    pub fn into_copied(self) -> BytesMut {
+    pub(crate) fn into_copied(self) -> BytesMut {
         assert!(self.shared.is_empty(), "a copying one shares nothing");
         assert!(self.earlier.is_empty(), "a long message is sent in parts");
         self.bytes

@@ -29,7 +29,7 @@ pub mod frame;
 #[cfg(feature = "test-aids")]
 mod fuzz;
 pub mod link;
-pub mod member_list;
+pub(crate) mod member_list;
 pub mod newcomer;
 mod standing;
 
@@ -41,7 +41,7 @@ pub use link::{Link, LinkError, LinkEvent, LinkOptions, LocalPeer, Refusal, Role
 pub use member_list::{MemberList, MemberListRequest};
 
 /// The oldest and the newest protocol that this build supports. `net/PEER.md` lists what each one adds.
-pub const PROTOCOLS: (u16, u16) = (1, 12);
+pub(crate) const PROTOCOLS: (u16, u16) = (1, 12);
 
 /// The default limit for the size of a frame.
-pub const FRAME_BYTES_MAX: usize = 64 << 20;
+pub(crate) const FRAME_BYTES_MAX: usize = 64 << 20;

@@ -228,11 +228,6 @@ pub fn decode_request<M: Name + Default>(message: &Bytes) -> Result<M, GrpcStatu
     Ok(decode(message)?)
 }
 
-/// Decodes any message. A field with a wrong wire type is an error here.
-pub fn decode_message<M: Message + Default>(message: &Bytes) -> Result<M, GrpcStatus> {
-    Ok(M::decode(message.clone()).map_err(|_| read::Malformed)?)
-}
-
 /// Encodes one message of a RangeStream. Only the last one has a header.
 pub fn encode_range_piece(origin: Origin, header: Option<Header>, range: &RangeAnswer) -> Payload {
     kv::encode_range_piece(origin, header, range)

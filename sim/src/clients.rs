@@ -7,8 +7,8 @@
 
 pub(crate) mod go_client;
 pub mod history;
-pub mod http2;
+pub(crate) mod http2;
 pub mod pair;
-pub mod tls;
+pub(crate) mod tls;
 pub mod wire;
 pub mod workload;

@@ -23,7 +23,7 @@ use crate::hardware::clock::RATE_TRUE;
 use crate::hardware::disk::{Latency, Overwrites};
 use crate::hardware::network::Quality;
 
-pub mod transport;
+pub(crate) mod transport;
 
 use transport::TransportMix;
 
@@ -343,7 +343,7 @@ impl SeedConfig {
 
     /// The highest rate that a clock can have in this seed. A lease may expire early by this
     /// factor.
-    pub fn rate_max(&self) -> u64 {
+    pub(crate) fn rate_max(&self) -> u64 {
         match self.faults.clock {
             0 => self.rates.iter().copied().fold(RATE_TRUE, u64::max),
             _ => RATE_FASTEST,

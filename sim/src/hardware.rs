@@ -4,7 +4,7 @@
 
 pub mod clock;
 pub(crate) mod flushes;
-pub mod network;
-pub mod pipe;
+pub(crate) mod network;
+pub(crate) mod pipe;
 
 pub use holdfast_sim_common::disk;

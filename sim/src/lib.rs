@@ -17,7 +17,7 @@ pub mod faults;
 pub mod hardware;
 pub mod laws;
 #[cfg(feature = "mutants")]
-pub mod mutants;
+mod mutants;
 pub mod page;
 pub mod program;
 pub mod simulator;

@@ -22,18 +22,18 @@ use holdfast_core::support::mutant;
 
 use crate::config::VARIATION;
 use crate::simulator::Simulator;
+use crate::world::RunOptions;
 use crate::world::report::Report;
-use crate::world::{RunOptions, run};
 
 mod table;
 
-pub use table::MUTANTS;
+pub(crate) use table::MUTANTS;
 
 /// Every bug must be caught within this number of seeds.
-pub const SEEDS_MAX: u64 = 5_000;
+pub(crate) const SEEDS_MAX: u64 = 5_000;
 
 /// Nine of ten bugs must be caught within this number of seeds.
-pub const SEEDS_MOST: u64 = 200;
+pub(crate) const SEEDS_MOST: u64 = 200;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Mutant {
@@ -96,10 +96,6 @@ impl Simulator {
 impl Mutant {
     /// Finds the first seed that catches the bug, among `most` seeds starting at `from`. If `from`
     /// itself does not catch it, two threads search the rest.
-    pub fn hunt(&self, from: u64, most: u64) -> Option<Report> {
-        self.hunt_in(&Simulator::EVENTS, from, most)
-    }
-
     pub(crate) fn hunt_in(&self, world: &Simulator, from: u64, most: u64) -> Option<Report> {
         self.search(world, most, |nth| from + nth)
     }
@@ -107,10 +103,6 @@ impl Mutant {
     /// Finds a seed that catches the bug, starting at [`Mutant::near`]. Any change to Holdfast
     /// changes all runs, but that seed's settings and faults still suit the bug. So two in three
     /// attempts keep them, and vary only the delays.
-    pub fn hunt_near(&self) -> Option<Report> {
-        self.hunt_near_in(&Simulator::EVENTS)
-    }
-
     fn hunt_near_in(&self, world: &Simulator) -> Option<Report> {
         self.search(world, 3 * SEEDS_MAX, |nth| match nth % 3 {
             2 => self.near % VARIATION + 1 + nth / 3,
@@ -157,16 +149,7 @@ impl Mutant {
         report.violation.is_some().then_some(report)
     }
 
-    /// Runs a seed without any planted bug, and returns its failure. Law 3 requires `None`.
-    pub fn said_without(seed: u64) -> Option<String> {
-        run(RunOptions { seed, ..RunOptions::default() }).failure()
-    }
-
     /// All other laws that the bug breaks at this seed, if the run continues after violations.
-    pub fn noticed_by(&self, seed: u64) -> Vec<&'static str> {
-        self.noticed_in(&Simulator::EVENTS, seed)
-    }
-
     pub(crate) fn noticed_in(&self, world: &Simulator, seed: u64) -> Vec<&'static str> {
         let options = RunOptions { seed, all: true, ..RunOptions::default() };
         let report = (world.run)(options, &|| mutant::activate(self.number));

@@ -36,7 +36,7 @@ pub struct PageWanted(Arc<Mutex<Option<Page>>>);
 
 impl PageWanted {
     /// Asks for the HTML page of the seed that this thread is going to run.
-    pub fn of_this_thread(&self) {
+    pub(crate) fn of_this_thread(&self) {
         WANTED.set(Some(self.clone()));
     }
 

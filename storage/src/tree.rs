@@ -174,7 +174,7 @@ impl Tree {
 
     /// Visits the entries that are not live, in order from `from` on. Each one uses up one of the
     /// `steps`, and so does each leaf without one. Returns the key to continue with if the steps run out.
-    pub fn scan_dead(
+    pub(crate) fn scan_dead(
         &self,
         from: &[u8],
         steps: usize,
@@ -215,7 +215,7 @@ impl Tree {
     }
 
     /// The size in bytes that the current version would have as a page file.
-    pub fn image_bytes(&self) -> u64 {
+    pub(crate) fn image_bytes(&self) -> u64 {
         (self.frames.current() * SIZE) as u64
     }
 
@@ -242,7 +242,7 @@ impl Root {
 
     /// Visits the values of some keys, in their order. This is faster than one lookup after the
     /// other.
-    pub fn get_each<K: Deref<Target = [u8]>>(
+    pub(crate) fn get_each<K: Deref<Target = [u8]>>(
         &self,
         keys: &[K],
         visit: &mut dyn FnMut(Option<Value<'_>>),

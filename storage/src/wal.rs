@@ -632,7 +632,8 @@ impl Wal {
 
     /// The bytes of appends that wait for the pipeline or for space on the disk. The core
     /// stops adding entries well before 256 MiB, where the log stops.
-    pub fn queued_bytes(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn queued_bytes(&self) -> usize {
         self.queue_bytes
     }
 

@@ -91,7 +91,7 @@ impl<'a> KeyValue<'a> {
         Some(kv)
     }
 
-    pub fn without_value(self) -> KeyValue<'a> {
+    pub(crate) fn without_value(self) -> KeyValue<'a> {
         KeyValue { value: b"", ..self }
     }
 }

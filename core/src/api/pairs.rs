@@ -184,7 +184,7 @@ impl<const FIELD: u8> Pairs<FIELD> {
     }
 
     /// Takes future buffers from `memory`, which recycles those of sent answers.
-    pub fn use_again(&mut self, memory: &AnswerMemory) {
+    pub(crate) fn use_again(&mut self, memory: &AnswerMemory) {
         self.memory = Some(memory.clone());
     }
 

@@ -169,7 +169,7 @@ impl Txn {
         self.success.iter().chain(&self.failure).all(|op| matches!(op, TxnOp::Range(_)))
     }
 
-    pub fn has_put(&self) -> bool {
+    pub(crate) fn has_put(&self) -> bool {
         self.success.iter().chain(&self.failure).any(|op| match op {
             TxnOp::Put(_) => true,
             TxnOp::Txn(inner) => inner.has_put(),

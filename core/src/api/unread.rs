@@ -72,7 +72,7 @@ impl Eq for Positions {}
 impl Content {
     /// Describes the pairs of the changes `all`. `below` is the exclusive bound of the read that
     /// found them, or `None` if they are the previous pairs of a write.
-    pub fn changes(all: Vec<RevSub>, field: u8, below: Option<RevSub>) -> Content {
+    pub(crate) fn changes(all: Vec<RevSub>, field: u8, below: Option<RevSub>) -> Content {
         let at = Arc::new(Positions { all, memory: OnceLock::new() });
         Content::Changes { at, next: 0, field, below }
     }

@@ -121,7 +121,7 @@ pub fn encode_entry(commands: &[Command]) -> Bytes {
 
 /// Appends an encoded command to `out`, and returns its length in bytes. If its transactions are
 /// nested deeper than [`TXN_DEPTH_MAX`], appends nothing and returns `None`.
-pub fn append_command(command: &Command, out: &mut Vec<u8>) -> Option<usize> {
+pub(crate) fn append_command(command: &Command, out: &mut Vec<u8>) -> Option<usize> {
     if !can_be_encoded(command) {
         return None;
     }
@@ -134,7 +134,7 @@ pub fn append_command(command: &Command, out: &mut Vec<u8>) -> Option<usize> {
 
 /// Makes an entry of `count` commands that [`append_command`] has written behind [`HEAD_BYTES_MAX`]
 /// bytes reserved for the header. Copies no command.
-pub fn finish_entry(count: usize, mut encoded: Vec<u8>) -> Bytes {
+pub(crate) fn finish_entry(count: usize, mut encoded: Vec<u8>) -> Bytes {
     let mut head = encode::Writer::appending(Vec::with_capacity(HEAD_BYTES_MAX));
     head.byte(VERSION);
     head.varint(count as u64);

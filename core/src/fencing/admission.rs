@@ -66,38 +66,38 @@ pub(crate) struct OwnView {
 impl OwnView {
     /// This member's history; `None` while its state may not show it yet. A joining member replays
     /// the whole log, and knows all restores and forced starts only once it is in the member list.
-    pub fn history(&self) -> Option<History> {
+    pub(crate) fn history(&self) -> Option<History> {
         let history = self.known.history();
         let is_unused = self.known.births.is_empty() && !self.log.has_entries;
         let is_open = self.log.is_forcing || (is_unused && history == History::default());
         (self.lists(self.member) && !is_open).then_some(history)
     }
 
-    pub fn lists(&self, member: MemberId) -> bool {
+    pub(crate) fn lists(&self, member: MemberId) -> bool {
         self.known.members.contains_key(&member)
     }
 
-    pub fn is_only_voter(&self) -> bool {
+    pub(crate) fn is_only_voter(&self) -> bool {
         self.known.voters().map(|voter| voter.id).eq([self.member])
     }
 
-    pub fn birth_of(&self, member: MemberId) -> Option<u64> {
+    pub(crate) fn birth_of(&self, member: MemberId) -> Option<u64> {
         self.known.births.get(&member).or(self.log.births.get(&member)).copied()
     }
 
     /// Whether a peer knows this member's id with another birth (id of the data directory).
-    pub fn is_mistaken_by(&self, intro: &Introduction) -> bool {
+    pub(crate) fn is_mistaken_by(&self, intro: &Introduction) -> bool {
         intro.birth_of(self.member).is_some_and(|birth| birth != self.birth)
     }
 
     /// Whether this member or the peer knows the other's birth (id of the data directory). Then no
     /// restore separates them, because a restore gives every member a new birth.
-    pub fn is_related(&self, intro: &Introduction) -> bool {
+    pub(crate) fn is_related(&self, intro: &Introduction) -> bool {
         self.birth_of(intro.peer) == Some(intro.birth)
             || intro.birth_of(self.member) == Some(self.birth)
     }
 
-    pub fn is_foreign(&self, intro: &Introduction) -> bool {
+    pub(crate) fn is_foreign(&self, intro: &Introduction) -> bool {
         let (Some(own), Some(other)) = (self.history(), intro.history()) else { return false };
         // A peer that was forced to start without this member refuses this member as removed. To
         // hear that refusal, this member must accept the peer, even with an unknown data directory.

@@ -58,7 +58,7 @@ pub(crate) struct Comparisons {
 
 impl Comparisons {
     /// The member acts on no message of a peer that contradicts it (law 1).
-    pub fn is_contradicted_by(&self, peer: MemberId) -> bool {
+    pub(crate) fn is_contradicted_by(&self, peer: MemberId) -> bool {
         self.peers.get(&peer).is_some_and(|it| it.relation.contradicts())
     }
 
@@ -81,7 +81,7 @@ impl Comparisons {
 
 impl Fencing {
     /// A connection to a peer has opened. Returns the summary for that peer.
-    pub fn begin_comparison(
+    pub(crate) fn begin_comparison(
         &mut self,
         now: Instant,
         peer: MemberId,
@@ -101,7 +101,7 @@ impl Fencing {
     }
 
     /// Whether a message may be passed to Raft.
-    pub fn passes_comparison(
+    pub(crate) fn passes_comparison(
         &mut self,
         now: Instant,
         from: MemberId,
@@ -117,7 +117,7 @@ impl Fencing {
     }
 
     /// Compares a peer's summary with this member's log. Returns the answer, if the peer wants one.
-    pub fn take_summary(
+    pub(crate) fn take_summary(
         &mut self,
         node: &NodeContext<'_>,
         from: MemberId,
@@ -138,7 +138,7 @@ impl Fencing {
     }
 
     /// The summaries to resend: to disagreeing `connected` peers, or to all while there is no leader.
-    pub fn repeated_summaries(
+    pub(crate) fn repeated_summaries(
         &mut self,
         node: &NodeContext<'_>,
         connected: impl Iterator<Item = MemberId>,
@@ -158,7 +158,7 @@ impl Fencing {
 
     /// Lets peers with later committed entries win elections (law 2). Also keeps an empty log from
     /// winning against data (law 6 of `disputes.rs`).
-    pub fn defer_to_peers(&self, node: &NodeContext<'_>, raft: &mut Raft) {
+    pub(crate) fn defer_to_peers(&self, node: &NodeContext<'_>, raft: &mut Raft) {
         let patience = node.limits.election_timeout * PATIENCE_TIMEOUTS;
         let counts = |(peer, it): &(&MemberId, &ComparedPeer)| {
             node.now.since(it.since) < patience

@@ -66,7 +66,7 @@ const RECENT_TIMEOUTS: u32 = 4;
 const DOUBT_TIMEOUTS: u32 = 3;
 
 /// Election timeouts for which a removed member runs on if it was one of two voters (`node/members.rs`, law 5).
-pub const LINGER_TIMEOUTS_OF_TWO: u32 = 300;
+pub(crate) const LINGER_TIMEOUTS_OF_TWO: u32 = 300;
 
 /// Maximum number of remembered peers that the state does not list.
 const STRANGERS_MAX: usize = 64;
@@ -141,7 +141,7 @@ pub(crate) struct Disputes {
 impl Disputes {
     /// Reads the state and the log of a starting member. `birth` (id of the data directory) is 0 if
     /// the member publishes none.
-    pub fn load(member: MemberId, birth: u64, boot: &Boot, view: &dyn View) -> Disputes {
+    pub(crate) fn load(member: MemberId, birth: u64, boot: &Boot, view: &dyn View) -> Disputes {
         let (known, checkpoint) = (machine::membership(view), boot.checkpoint.at.index);
         let committed = boot.hard_state.commit;
         let (mut births, mut forced, mut auth_enabled) = (BTreeMap::new(), Index(0), Index(0));
@@ -193,48 +193,48 @@ impl Disputes {
         }
     }
 
-    pub fn log_facts(&self) -> &LogFacts {
+    pub(crate) fn log_facts(&self) -> &LogFacts {
         &self.own.log
     }
 
     /// This member's entry in the member list at startup, according to the state and the log.
-    pub fn listed(&self) -> Option<&Member> {
+    pub(crate) fn listed(&self) -> Option<&Member> {
         self.listed.as_ref()
     }
 
     /// Sets the peer URLs that this member sends in handshakes instead of its advertised ones.
-    pub fn name_urls(&mut self, urls: Option<&Vec<String>>) {
+    pub(crate) fn name_urls(&mut self, urls: Option<&Vec<String>>) {
         if self.own.log.listed_urls.as_ref() != urls {
             self.own.log.listed_urls = urls.cloned();
         }
     }
 
-    pub fn lists(&self, peer: MemberId) -> bool {
+    pub(crate) fn lists(&self, peer: MemberId) -> bool {
         self.own.lists(peer)
     }
 
-    pub fn has_keys(&self) -> bool {
+    pub(crate) fn has_keys(&self) -> bool {
         self.own.log.contents == Contents::Keys
     }
 
     /// Whether the state has no keys, although it has all entries that were committed at the start.
-    pub fn is_empty(&self, state: Mark) -> bool {
+    pub(crate) fn is_empty(&self, state: Mark) -> bool {
         state.revision <= Revision::EMPTY && self.has_replayed(state)
     }
 
     /// Whether the state has all entries that were committed at the start.
-    pub fn has_replayed(&self, state: Mark) -> bool {
+    pub(crate) fn has_replayed(&self, state: Mark) -> bool {
         state.applied.index >= self.committed.max(self.checkpoint)
     }
 
     /// Whether the last logged entry that enables authentication is applied. Replaying up to the
     /// saved commit index is not enough, because that index may lag.
-    pub fn knows_if_auth_is_on(&self, state: Mark) -> bool {
+    pub(crate) fn knows_if_auth_is_on(&self, state: Mark) -> bool {
         state.applied.index >= self.auth_enabled
     }
 
     /// Whether this member must refuse its vote to candidates with an empty log (law 6).
-    pub fn awaits_data(&self, auto_replace: bool) -> bool {
+    pub(crate) fn awaits_data(&self, auto_replace: bool) -> bool {
         let is_heard = |id| {
             id == self.own.member || self.contacts.get(&id).is_some_and(|it| it.intro.is_some())
         };
@@ -245,7 +245,7 @@ impl Disputes {
 
     /// The listed peers that have recently shown another history, and that have keys (if
     /// `has_keys`) or have none.
-    pub fn foreign_peers(&self, node: &NodeContext<'_>, has_keys: bool) -> Vec<MemberId> {
+    pub(crate) fn foreign_peers(&self, node: &NodeContext<'_>, has_keys: bool) -> Vec<MemberId> {
         let shows = |peer, contact: &Contact| match self.dispute_in(node, peer, contact) {
             Some(Dispute::Empty) => !has_keys,
             Some(Dispute::Foreign { .. }) => has_keys && contact.contents() == Some(Contents::Keys),
@@ -261,32 +261,32 @@ impl Disputes {
 
     /// Notes that the log begins after a checkpoint. If this member was always the sole voter, no
     /// peer can have sent that checkpoint, so it comes from a restore.
-    pub fn log_began_late(&mut self) {
+    pub(crate) fn log_began_late(&mut self) {
         self.own.log.is_imported |= self.own.is_only_voter() && !self.own.known.has_past();
     }
 
     /// Adopts the births (ids of data directories) and removed ids of a state that cannot be loaded.
-    pub fn recall(&mut self, lost: Membership) {
+    pub(crate) fn recall(&mut self, lost: Membership) {
         self.own.log.births.extend(lost.births);
         self.own.log.removed = lost.removed;
     }
 
-    pub fn set_membership(&mut self, known: Membership) {
+    pub(crate) fn set_membership(&mut self, known: Membership) {
         self.contacts.retain(|peer, _| !known.removed.contains(peer));
         self.own.known = known;
     }
 
     /// Notes the revision after applying an entry that was in the log at startup.
-    pub fn replayed(&mut self, revision: Revision) {
+    pub(crate) fn replayed(&mut self, revision: Revision) {
         self.found = revision;
     }
 
-    pub fn tick(&mut self) {
+    pub(crate) fn tick(&mut self) {
         self.is_due = true;
     }
 
     /// A peer has introduced itself, whether this member has accepted it or not.
-    pub fn met(&mut self, now: Instant, intro: Introduction) {
+    pub(crate) fn met(&mut self, now: Instant, intro: Introduction) {
         self.has_met_data |=
             intro.contents() > Some(Contents::Nothing) && self.own.lists(intro.peer);
         let Some(contact) = self.contact(intro.peer) else { return };
@@ -297,7 +297,7 @@ impl Disputes {
         (contact.intro, contact.introduced_at) = (Some(intro), now);
     }
 
-    pub fn refused(&mut self, now: Instant, peer: MemberId, why: PeerRefusal) {
+    pub(crate) fn refused(&mut self, now: Instant, peer: MemberId, why: PeerRefusal) {
         if let Some(contact) = self.contact(peer).filter(|_| why != PeerRefusal::Unknown) {
             contact.refusal = Some((why, now));
         }
@@ -305,7 +305,7 @@ impl Disputes {
 
     /// Notes a message of a peer. Returns whether the node may act on it. A sole voter follows no
     /// other leader, because that could mix its own writes with another log.
-    pub fn heard(&mut self, now: Instant, from: MemberId, message: &Message) -> bool {
+    pub(crate) fn heard(&mut self, now: Instant, from: MemberId, message: &Message) -> bool {
         use RaftKind::{Append, Heartbeat, RequestPreVote, RequestVote, TimeoutNow};
         let Message::Raft(raft) = message else { return true };
         if !matches!(raft.kind, Append | Heartbeat | RequestVote | RequestPreVote | TimeoutNow) {
@@ -338,7 +338,7 @@ impl Disputes {
 
     /// Decides whether this member must stop. `state` is the applied state, and `durable` the end
     /// of the durable log.
-    pub fn verdict(
+    pub(crate) fn verdict(
         &mut self,
         node: &NodeContext<'_>,
         raft: &Raft,
@@ -473,13 +473,13 @@ impl Disputes {
     }
 
     /// Whether all other voters have lately refused this member as removed.
-    pub fn is_removal_known_to_all(&self, node: &NodeContext<'_>) -> bool {
+    pub(crate) fn is_removal_known_to_all(&self, node: &NodeContext<'_>) -> bool {
         let mut others = self.own.known.voters().filter(|voter| voter.id != node.member);
         others.all(|voter| matches!(self.dispute(node, &voter.id), Some(Dispute::Removed { .. })))
     }
 
     /// Whether a voter that shares this member's history has recently refused it as removed.
-    pub fn is_removal_known_to_a_voter(&self, node: &NodeContext<'_>) -> bool {
+    pub(crate) fn is_removal_known_to_a_voter(&self, node: &NodeContext<'_>) -> bool {
         let has_refused = |id| self.contacts.get(id).is_some_and(|peer| peer.refusal.is_some());
         let mut refusing = self.own.known.voters().filter(|voter| has_refused(&voter.id));
         refusing.any(|voter| self.dispute(node, &voter.id) == Some(TRUSTED))

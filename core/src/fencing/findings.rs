@@ -70,7 +70,7 @@ pub(crate) struct Findings {
 }
 
 impl Findings {
-    pub fn new(now: Instant) -> Findings {
+    pub(crate) fn new(now: Instant) -> Findings {
         Findings {
             misplacement: None,
             present: None,
@@ -82,17 +82,17 @@ impl Findings {
         }
     }
 
-    pub fn set_misplacement(&mut self, seen: Option<String>) {
+    pub(crate) fn set_misplacement(&mut self, seen: Option<String>) {
         (self.misplacement, self.is_due) = (seen, true);
     }
 
     /// The gravest current problem.
-    pub fn present(&self) -> Option<Finding> {
+    pub(crate) fn present(&self) -> Option<Finding> {
         self.present.as_ref().map(|found| found.finding)
     }
 
     /// The current problem, if it has this consequence.
-    pub fn with(&self, consequence: Consequence) -> Option<Finding> {
+    pub(crate) fn with(&self, consequence: Consequence) -> Option<Finding> {
         self.present().filter(|finding| finding.consequence() == consequence)
     }
 }
@@ -118,7 +118,7 @@ pub(crate) struct News {
 impl Review<'_> {
     /// Fences or unfences the member, and returns what to log. Called before a turn votes or
     /// proposes, if the review is [due](Findings::is_due).
-    pub fn run(mut self) -> News {
+    pub(crate) fn run(mut self) -> News {
         let now = self.node.now;
         // A restarted member replays earlier configurations. So leading alone proves nothing while
         // a membership change is pending.

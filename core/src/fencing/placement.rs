@@ -53,7 +53,11 @@ pub(crate) struct Placement {
 
 impl Placement {
     /// `own` is this member's entry in the member list, according to its state and its log.
-    pub fn new(now: Instant, own: Option<&Member>, advertised: Option<&Advertised>) -> Placement {
+    pub(super) fn new(
+        now: Instant,
+        own: Option<&Member>,
+        advertised: Option<&Advertised>,
+    ) -> Placement {
         let Some((own, flags)) = own.zip(advertised) else { return Placement::default() };
         let is_listed = own.peer_urls.iter().any(|url| flags.peer_urls.contains(url));
         let has_moved = own.name != flags.name && !is_listed;
@@ -69,42 +73,42 @@ impl Placement {
 
     /// The URLs to announce instead of the advertised ones, if this process may be a clone (laws 3
     /// and 5). The list is empty if the member has joined the cluster since this process started.
-    pub fn urls_in_doubt(&self) -> Option<&Vec<String>> {
+    pub(crate) fn urls_in_doubt(&self) -> Option<&Vec<String>> {
         let is_renamed = self.listed_name.is_some() && !self.is_confirmed;
         Some(&self.listed).filter(|_| self.doubt.is_some() || is_renamed)
     }
 
     /// Clears the suspicion of being a clone: a peer has dialled this process, or nobody else has a vote.
-    pub fn confirm(&mut self) {
+    pub(super) fn confirm(&mut self) {
         (self.doubt, self.is_confirmed) = (None, true);
     }
 
     /// Notes that a member of the cluster is running, and so will dial this member.
-    pub fn meet_peer(&mut self, now: Instant) {
+    pub(crate) fn meet_peer(&mut self, now: Instant) {
         self.met_at.get_or_insert(now);
     }
 
-    pub fn has_clone(&self) -> bool {
+    pub(crate) fn has_clone(&self) -> bool {
         self.doubt.is_some_and(|(_, reason)| reason == CLONE)
     }
 
     /// The name with which a restart would end the suspicion of being a clone (laws 1 and 5).
     /// `None` while no peer answers, because a change of name would not help then.
-    pub fn name_without_doubt(&self) -> Option<&String> {
+    pub(crate) fn name_without_doubt(&self) -> Option<&String> {
         self.listed_name
             .as_ref()
             .filter(|_| !self.is_confirmed && self.met_at.is_some() && !self.has_clone())
     }
 
     /// Marks this process as a suspected clone, because another process runs under its member id (law 2).
-    pub fn meet_clone(&mut self, now: Instant) {
+    pub(crate) fn meet_clone(&mut self, now: Instant) {
         self.meet_peer(now);
         self.doubt.get_or_insert((now, CLONE)).1 = CLONE;
     }
 
     /// The evidence that this process is a clone, once the suspicion has lasted long enough to
     /// fence it (law 4).
-    pub fn evidence(&self, now: Instant) -> Option<String> {
+    pub(super) fn evidence(&self, now: Instant) -> Option<String> {
         let met_at = self.met_at?;
         let (_, reason) =
             self.doubt.filter(|(since, _)| now.since(met_at.max(*since)) > PATIENCE)?;

@@ -33,12 +33,12 @@ pub(crate) enum Relation {
 }
 
 impl Relation {
-    pub fn contradicts(self) -> bool {
+    pub(crate) fn contradicts(self) -> bool {
         matches!(self, Relation::Contradicts(_))
     }
 
     /// Judges a message by its fingerprints, and by whether a member of this history could have sent it.
-    pub fn of_message(raft: &Raft, received: &RaftMessage) -> Relation {
+    pub(crate) fn of_message(raft: &Raft, received: &RaftMessage) -> Relation {
         let (last, leads) = (raft.last(), raft.role() == Role::Leader);
         let Some(lineage) = raft.lineage().filter(|_| !raft.is_installing()) else {
             return Relation::Agrees;
@@ -77,7 +77,7 @@ impl Relation {
         }
     }
 
-    pub fn of_summary(raft: &Raft, peer: &Summary) -> Relation {
+    pub(crate) fn of_summary(raft: &Raft, peer: &Summary) -> Relation {
         let both = |index: Index| {
             raft.point(index).zip(peer.lineage.point(index)).filter(|_| index <= peer.last)
         };

@@ -15,19 +15,19 @@ use crate::message::Route;
 pub(crate) struct Routes(BTreeMap<MemberId, Route>);
 
 impl Routes {
-    pub fn set(&mut self, peer: MemberId, route: Route) {
+    pub(crate) fn set(&mut self, peer: MemberId, route: Route) {
         match route {
             Route::Usual => self.0.remove(&peer),
             _ => self.0.insert(peer, route),
         };
     }
 
-    pub fn of(&self, peer: MemberId) -> Route {
+    pub(crate) fn of(&self, peer: MemberId) -> Route {
         self.0.get(&peer).copied().unwrap_or_default()
     }
 
     /// Text for a log line: one clause for each peer that is connected in only one direction.
-    pub fn missing(&self) -> String {
+    pub(crate) fn missing(&self) -> String {
         let clause = |(peer, route): (&MemberId, &Route)| match route {
             Route::OnlyOut => Some(format!("; {:x} cannot dial this member", peer.0)),
             Route::OnlyIn => Some(format!("; this member cannot dial {:x}", peer.0)),

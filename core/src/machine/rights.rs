@@ -17,7 +17,7 @@ use crate::api::key_range::{KeyRange, RangeEnd};
 use crate::mvcc::range::after;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Need {
+pub(crate) enum Need {
     Read,
     Write,
 }

@@ -49,12 +49,12 @@ pub(super) struct Fetch {
 
 impl Fetch {
     /// Moves on to another batch, whose pairs in memory already take `kept` bytes.
-    pub fn turn_to(&mut self, kept: usize) {
+    pub(crate) fn turn_to(&mut self, kept: usize) {
         self.kept = kept;
     }
 
     /// Begins to read the found keys in `batch` for which `wanted` is true.
-    pub fn begin(
+    pub(super) fn begin(
         &mut self,
         found: &[Found],
         batch: Range<usize>,
@@ -67,26 +67,26 @@ impl Fetch {
         (self.done, self.asked, self.owner, self.shared, self.read) = (0, 0, 0, 0, 0);
     }
 
-    pub fn is_done(&self) -> bool {
+    pub(super) fn is_done(&self) -> bool {
         self.done == self.turns.len()
     }
 
     /// Bytes of the pairs that were read since [`Fetch::begin`].
-    pub fn has_read(&self) -> usize {
+    pub(crate) fn has_read(&self) -> usize {
         self.read
     }
 
     /// The mean length of the pairs that were read since `begin`.
-    pub fn mean_len(&self) -> usize {
+    pub(crate) fn mean_len(&self) -> usize {
         self.read / self.done.max(1)
     }
 
-    pub fn kept(&self) -> usize {
+    pub(super) fn kept(&self) -> usize {
         self.kept
     }
 
     /// Continues until all wanted keys of the batch were read, or the budget is spent.
-    pub fn read(
+    pub(super) fn read(
         &mut self,
         view: &dyn View,
         found: &mut [Found],
@@ -136,14 +136,14 @@ impl Fetch {
     }
 
     /// Takes the pair of a key for the answer; `None` if it was not read.
-    pub fn take(&mut self, found: &mut Found) -> Option<Bytes> {
+    pub(super) fn take(&mut self, found: &mut Found) -> Option<Bytes> {
         let pair = found.kv.take()?;
         self.kept = self.kept.checked_sub(pair.len()).expect("law 1");
         Some(pair)
     }
 
     /// Returns the byte count of the kept pairs, and resets it. The caller accounts for them from now on.
-    pub fn let_go(&mut self) -> usize {
+    pub(crate) fn let_go(&mut self) -> usize {
         std::mem::take(&mut self.kept)
     }
 

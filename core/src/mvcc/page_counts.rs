@@ -36,7 +36,7 @@ struct Page {
 
 impl PageCounts {
     /// Remembers that a read below `below` sees `count` keys in the range `keys`.
-    pub fn keep(&self, below: RevSub, keys: &KeyRange, count: i64) {
+    pub(super) fn keep(&self, below: RevSub, keys: &KeyRange, count: i64) {
         let end = match &keys.end {
             RangeEnd::Before(end) => &end[..],
             RangeEnd::Open | RangeEnd::Single => b"",
@@ -59,7 +59,7 @@ impl PageCounts {
 
     /// Finds the closest earlier page of the same list: it has the same `below` and range end, and
     /// starts at or before `keys`. Returns its start key and its count.
-    pub fn nearest(&self, below: RevSub, keys: &KeyRange) -> Option<(Bytes, i64)> {
+    pub(super) fn nearest(&self, below: RevSub, keys: &KeyRange) -> Option<(Bytes, i64)> {
         let pages = self.0.try_lock().ok()?;
         let of_list = pages.iter().filter(|page| page.below == below && page.keys.end == keys.end);
         let earlier = of_list.filter(|page| page.keys.start <= keys.start);

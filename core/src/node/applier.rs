@@ -130,7 +130,7 @@ pub(super) struct EntryResults {
 
 impl Applier {
     /// Creates the applier of a starting member whose state is at `published`.
-    pub fn new(config: &NodeConfig, published: Mark) -> Applier {
+    pub(super) fn new(config: &NodeConfig, published: Mark) -> Applier {
         Applier {
             events_max: config.limits.publication_events_max,
             committed: VecDeque::new(),
@@ -143,30 +143,30 @@ impl Applier {
         }
     }
 
-    pub fn push(&mut self, entry: Entry) {
+    pub(super) fn push(&mut self, entry: Entry) {
         self.bytes += entry.data.len() as u64;
         self.committed.push_back(entry);
     }
 
-    pub fn bytes(&self) -> u64 {
+    pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    pub fn has_committed(&self) -> bool {
+    pub(crate) fn has_committed(&self) -> bool {
         !self.committed.is_empty()
     }
 
-    pub fn first(&self) -> Option<&Entry> {
+    pub(super) fn first(&self) -> Option<&Entry> {
         self.committed.front()
     }
 
     /// The decoded entry in progress. It may be partly applied.
-    pub fn begun(&self) -> Option<&DecodedEntry> {
+    pub(super) fn begun(&self) -> Option<&DecodedEntry> {
         self.begun.as_ref()
     }
 
     /// Takes the decoded entry, to continue it. Return it with [`Applier::pause`] unless it is done.
-    pub fn take_begun(&mut self) -> Option<DecodedEntry> {
+    pub(crate) fn take_begun(&mut self) -> Option<DecodedEntry> {
         self.begun.take()
     }
 
@@ -176,7 +176,7 @@ impl Applier {
     /// # Errors
     /// This version cannot decode the entry, or a different entry at its index was applied before
     /// the commit.
-    pub fn begin(&mut self, entry: &Entry) -> Result<DecodedEntry, Fault> {
+    pub(super) fn begin(&mut self, entry: &Entry) -> Result<DecodedEntry, Fault> {
         let begun = match self.begun.take() {
             Some(begun) => begun,
             None => self.decode(entry)?,
@@ -192,7 +192,7 @@ impl Applier {
     ///
     /// # Errors
     /// This version cannot decode it.
-    pub fn decode(&self, entry: &Entry) -> Result<DecodedEntry, Fault> {
+    pub(super) fn decode(&self, entry: &Entry) -> Result<DecodedEntry, Fault> {
         let commands = codec::decode_entry(&entry.data)
             .map_err(|error| Fault::new("cannot read a log entry", entry.at.to_string(), error))?;
         let mut results = EntryResults::default();
@@ -211,12 +211,12 @@ impl Applier {
         })
     }
 
-    pub fn pause(&mut self, begun: DecodedEntry) {
+    pub(super) fn pause(&mut self, begun: DecodedEntry) {
         self.begun = Some(begun);
     }
 
     /// The first committed entry is fully applied, and the store has the state after it.
-    pub fn finish(&mut self, published: Mark) {
+    pub(super) fn finish(&mut self, published: Mark) {
         if let Some(entry) = self.committed.pop_front() {
             self.bytes -= entry.data.len() as u64;
         }
@@ -225,7 +225,7 @@ impl Applier {
 
     /// A snapshot has replaced the state. The entries that it includes are not applied any more, and
     /// an entry that was applied in part is lost with the old state.
-    pub fn state_replaced(&mut self, published: Mark) {
+    pub(crate) fn state_replaced(&mut self, published: Mark) {
         let is_included = |entry: &mut Entry| entry.at.index <= published.applied.index;
         while let Some(entry) = self.committed.pop_front_if(is_included) {
             self.bytes -= entry.data.len() as u64;
@@ -240,43 +240,43 @@ impl Applier {
         self.published = mark;
     }
 
-    pub fn is_within_entry(&self) -> bool {
+    pub(super) fn is_within_entry(&self) -> bool {
         self.begun.as_ref().is_some_and(|begun| begun.is_under_way)
     }
 
     /// The published state: the one after the last whole entry (law 1).
-    pub fn published(&self) -> Mark {
+    pub(super) fn published(&self) -> Mark {
         self.published
     }
 
     /// Keeps a snapshot until no committed entry waits. Returns the snapshot that it replaces.
-    pub fn stage(&mut self, snapshot: StagedSnapshot) -> Option<StagedSnapshot> {
+    pub(super) fn stage(&mut self, snapshot: StagedSnapshot) -> Option<StagedSnapshot> {
         self.staged.replace(snapshot)
     }
 
-    pub fn take_staged(&mut self) -> Option<StagedSnapshot> {
+    pub(super) fn take_staged(&mut self) -> Option<StagedSnapshot> {
         self.staged.take()
     }
 }
 
 impl DecodedEntry {
-    pub fn at(&self) -> Position {
+    pub(super) fn at(&self) -> Position {
         self.at
     }
 
-    pub fn rest(&self) -> &[Command] {
+    pub(super) fn rest(&self) -> &[Command] {
         self.rest.as_slice()
     }
 
     /// Whether all commands are applied. Their results may still be held back.
-    pub fn is_done(&self) -> bool {
+    pub(super) fn is_done(&self) -> bool {
         self.current.is_none() && self.rest.as_slice().is_empty()
     }
 
     /// Decides how the entry is applied in this turn. If the whole entry certainly fits into the
     /// budget, its cost is subtracted at once. `has_publication` tells whether the turn already has
     /// something to publish.
-    pub fn schedule(&mut self, budget: &mut Budget, has_publication: bool) -> Schedule {
+    pub(super) fn schedule(&mut self, budget: &mut Budget, has_publication: bool) -> Schedule {
         if self.is_under_way {
             return Schedule::InSlices;
         }
@@ -296,7 +296,7 @@ impl DecodedEntry {
     }
 
     /// Applies the next command, or a part of it. Begins no command if the budget is already spent.
-    pub fn advance(
+    pub(super) fn advance(
         &mut self,
         machine: &mut Machine,
         store: &mut impl Store,

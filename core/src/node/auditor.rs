@@ -45,17 +45,17 @@ pub(super) struct Auditor {
 }
 
 impl Auditor {
-    pub fn note(&mut self, at: Index, digest: u64, limits: &Limits) {
+    pub(super) fn note(&mut self, at: Index, digest: u64, limits: &Limits) {
         self.trail.push(at, digest, limits.audit_trail);
     }
 
-    pub fn take_unpublished(&mut self) -> Option<Audit> {
+    pub(crate) fn take_unpublished(&mut self) -> Option<Audit> {
         self.trail.take_unsent()
     }
 
     /// Compares another member's digests with this one's. Returns the first entry after which they
     /// differ, unless that member was already known to differ.
-    pub fn compare(&mut self, now: Instant, by: MemberId, audit: &Audit) -> Option<Index> {
+    pub(super) fn compare(&mut self, now: Instant, by: MemberId, audit: &Audit) -> Option<Index> {
         if !self.trail.knows_some_of(audit) {
             return None;
         }
@@ -66,13 +66,13 @@ impl Auditor {
         (known != Some(true)).then_some(at)
     }
 
-    pub fn knows_difference(&self) -> bool {
+    pub(crate) fn knows_difference(&self) -> bool {
         self.differs.values().any(|differs| *differs)
     }
 
     /// Proposes the alarm, if it is needed and not raised yet. Called in every turn. `voters`
     /// returns the members with a vote.
-    pub fn raise_alarm(
+    pub(super) fn raise_alarm(
         &mut self,
         node: &NodeContext<'_>,
         voters: impl Fn() -> Vec<MemberId>,
@@ -99,7 +99,7 @@ impl Auditor {
 
     /// Clears one alarm of a removed member (law 4). Called once per heartbeat. A leader whose own
     /// data may be wrong waits, so that no write passes before its own alarm is raised.
-    pub fn clear_alarm(
+    pub(crate) fn clear_alarm(
         &mut self,
         node: &NodeContext<'_>,
         alarms: &[ActiveAlarm],

@@ -110,7 +110,7 @@ struct Garbage {
 }
 
 impl Checkpoints {
-    pub fn new(last: SnapshotMeta) -> Checkpoints {
+    pub(super) fn new(last: SnapshotMeta) -> Checkpoints {
         Checkpoints {
             ordered: last.at.index,
             is_under_way: false,
@@ -130,7 +130,7 @@ impl Checkpoints {
     }
 
     /// Makes the old entries found at startup available to followers (law 5).
-    pub fn resume(&mut self, kept: &KeptLog, limits: &Limits, raft: &mut Raft) {
+    pub(super) fn resume(&mut self, kept: &KeptLog, limits: &Limits, raft: &mut Raft) {
         if let Some(bytes_max) = limits.catchup_bytes {
             for (last, bytes) in &kept.batches {
                 self.recent.push(*last, bytes + LOG_ENTRY_BYTES, bytes_max);
@@ -142,20 +142,20 @@ impl Checkpoints {
         raft.log_mut().purge(upto);
     }
 
-    pub fn is_under_way(&self) -> bool {
+    pub(super) fn is_under_way(&self) -> bool {
         self.is_under_way
     }
 
-    pub fn ordered(&self) -> Index {
+    pub(super) fn ordered(&self) -> Index {
         self.ordered
     }
 
     /// Bytes of log that a restart would have to replay.
-    pub fn log_bytes(&self) -> u64 {
+    pub(super) fn log_bytes(&self) -> u64 {
         self.log_bytes
     }
 
-    pub fn grow(&mut self, index: Index, bytes: usize, limits: &Limits) {
+    pub(super) fn grow(&mut self, index: Index, bytes: usize, limits: &Limits) {
         self.log_bytes += bytes as u64;
         let on_disk = bytes as u64 + LOG_ENTRY_BYTES;
         self.receivers.recent.push(index, on_disk, limits.snapshot_log_bytes);
@@ -165,17 +165,17 @@ impl Checkpoints {
     }
 
     /// Requests a checkpoint as soon as possible.
-    pub fn want(&mut self) {
+    pub(super) fn want(&mut self) {
         self.is_wanted = true;
     }
 
     /// Requests a checkpoint after a failure. It also reclaims the space that the failed ones could not.
-    pub fn retry(&mut self) {
+    pub(super) fn retry(&mut self) {
         (self.is_wanted, self.garbage) = (true, Garbage::default());
     }
 
     /// A checkpoint is durable, or a snapshot has replaced the state.
-    pub fn restart(&mut self, at: Position) {
+    pub(super) fn restart(&mut self, at: Position) {
         (self.ordered, self.is_under_way, self.next_reclaim) = (at.index, false, None);
     }
 
@@ -190,7 +190,7 @@ impl Checkpoints {
 
     /// Notes that the checkpoint has failed. If it was to reclaim space, returns true: one that reclaims
     /// less follows at once (law 4). Otherwise the next one waits until it is due or is retried.
-    pub fn failed(&mut self) -> bool {
+    pub(super) fn failed(&mut self) -> bool {
         self.is_under_way = false;
         self.next_reclaim = match std::mem::take(&mut self.reclaim) {
             Reclaim::SparseFiles => Some(Reclaim::DeadFiles),
@@ -201,13 +201,18 @@ impl Checkpoints {
     }
 
     /// The engine had to postpone the checkpoint, and is ready now. The retry reclaims space as planned.
-    pub fn postponed(&mut self) {
+    pub(super) fn postponed(&mut self) {
         self.is_under_way = false;
         self.next_reclaim = Some(std::mem::take(&mut self.reclaim));
     }
 
     /// Orders a checkpoint of the published state, if one is due. Returns whether it has.
-    pub fn order(&mut self, state: &CheckpointContext<'_>, raft: &Raft, out: &mut Output) -> bool {
+    pub(super) fn order(
+        &mut self,
+        state: &CheckpointContext<'_>,
+        raft: &Raft,
+        out: &mut Output,
+    ) -> bool {
         let garbage = self.garbage(state);
         let is_due = self.is_due(state)
             || self.is_wanted
@@ -270,7 +275,7 @@ impl Checkpoints {
 
     /// A checkpoint is durable. The log drops old entries, and followers that need them get the
     /// checkpoint as a snapshot.
-    pub fn saved(
+    pub(super) fn saved(
         &mut self,
         at: Position,
         state: &CheckpointContext<'_>,
@@ -306,7 +311,12 @@ impl Checkpoints {
 
     /// Drops the entries that the receivers of snapshots need no more. Call this once per tick, so that
     /// a full disk need not wait for a checkpoint.
-    pub fn tick(&mut self, state: &CheckpointContext<'_>, raft: &mut Raft, out: &mut Output) {
+    pub(super) fn tick(
+        &mut self,
+        state: &CheckpointContext<'_>,
+        raft: &mut Raft,
+        out: &mut Output,
+    ) {
         if !raft.is_installing() {
             let dropped = Index(raft.log().first().0 - 1);
             self.purge(dropped, self.delayed_purge.unwrap_or(dropped), state, raft, out);

@@ -78,7 +78,7 @@ const RETRY_LEAST: Duration = Duration::from_millis(20);
 const SLOW_FACTOR: u32 = 5;
 
 impl Leadership {
-    pub fn new(now: Instant) -> Leadership {
+    pub(super) fn new(now: Instant) -> Leadership {
         Leadership {
             role: Role::Follower,
             leader: None,
@@ -91,7 +91,7 @@ impl Leadership {
     }
 
     /// Reports changes of role and leader. Returns whether this member has lost the leadership.
-    pub fn observe(&mut self, node: &NodeContext<'_>, term: Term, out: &mut Output) -> bool {
+    pub(super) fn observe(&mut self, node: &NodeContext<'_>, term: Term, out: &mut Output) -> bool {
         let NodeContext { now, role, leader, .. } = *node;
         let is_deposed = self.role == Role::Leader && role != Role::Leader;
         if role != self.role {
@@ -108,14 +108,14 @@ impl Leadership {
     }
 
     /// Whether this member has lost its leader within the last request timeout.
-    pub fn has_lost_leader_lately(&self, node: &NodeContext<'_>) -> bool {
+    pub(crate) fn has_lost_leader_lately(&self, node: &NodeContext<'_>) -> bool {
         let timeout = node.limits.request_timeout;
         self.lost.is_some_and(|at| node.now.since(at) <= timeout)
     }
 
     /// A peer's process has ended, or the peer was removed. If it was the leader, this member soon asks
     /// for votes.
-    pub fn peer_ended(&mut self, node: &NodeContext<'_>, peer: MemberId, raft: &mut Raft) {
+    pub(crate) fn peer_ended(&mut self, node: &NodeContext<'_>, peer: MemberId, raft: &mut Raft) {
         if node.leader != Some(peer) {
             return;
         }
@@ -130,18 +130,18 @@ impl Leadership {
 
     /// The dead leader that is being replaced. Clients are told that it still leads, because the
     /// election takes only a few milliseconds, and calls that require a leader can wait that long.
-    pub fn leader_in_replacement(&self) -> Option<MemberId> {
+    pub(crate) fn leader_in_replacement(&self) -> Option<MemberId> {
         self.succession.map(|succession| succession.leader)
     }
 
     /// When this member next asks for votes because its leader's process has ended.
-    pub fn next_campaign(&self) -> Instant {
+    pub(crate) fn next_campaign(&self) -> Instant {
         self.succession.map_or(Instant::NEVER, |succession| succession.next)
     }
 
     /// Asks for votes, if the leader's process has ended and nobody has replaced it. Called in every
     /// turn.
-    pub fn replace_leader(&mut self, node: &NodeContext<'_>, raft: &mut Raft) {
+    pub(crate) fn replace_leader(&mut self, node: &NodeContext<'_>, raft: &mut Raft) {
         let Some(succession) = &mut self.succession else { return };
         let now = node.now;
         if raft.leader().is_some() || now >= succession.until {
@@ -154,13 +154,13 @@ impl Leadership {
         }
     }
 
-    pub fn want_heir(&mut self, node: &NodeContext<'_>, heir: MemberId) {
+    pub(crate) fn want_heir(&mut self, node: &NodeContext<'_>, heir: MemberId) {
         self.wanted_heir = Some((heir, node.now + node.limits.election_timeout));
     }
 
     /// Hands over to the requested voter as soon as it can acknowledge writes. An earlier handover
     /// would stop all writes in vain. Called in every turn.
-    pub fn move_if_wanted(
+    pub(crate) fn move_if_wanted(
         &mut self,
         now: Instant,
         proposer: &mut Proposer,
@@ -181,13 +181,13 @@ impl Leadership {
         }
     }
 
-    pub fn end_succession(&mut self) {
+    pub(crate) fn end_succession(&mut self) {
         self.succession = None;
     }
 
     /// If this leader's disk is slow or hangs, offers the leadership to a member that has flushed the
     /// batch of `lag`. Returns that member. Called once per heartbeat.
-    pub fn offer(
+    pub(super) fn offer(
         &mut self,
         node: &NodeContext<'_>,
         lag: Option<Lag>,

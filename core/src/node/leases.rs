@@ -52,7 +52,7 @@ pub(super) struct WaitingQuestion {
 
 impl WaitingQuestion {
     /// The lease to renew; `None` if only its remaining time is wanted.
-    pub fn renewed_lease(&self) -> Option<LeaseId> {
+    pub(crate) fn renewed_lease(&self) -> Option<LeaseId> {
         self.question.renew.then_some(self.question.lease)
     }
 }
@@ -116,7 +116,7 @@ pub(super) struct Brakes {
 }
 
 impl Leases {
-    pub fn new(config: &NodeConfig) -> Leases {
+    pub(super) fn new(config: &NodeConfig) -> Leases {
         Leases {
             lessor: Lessor::noting(config.limits.lease_checkpoint_interval),
             forwarded: BTreeMap::new(),
@@ -136,7 +136,7 @@ impl Leases {
 
     /// Proposes the revocation of expired leases. A limited number of revocations is under way at a
     /// time, and more follow as soon as half of them are applied.
-    pub fn expire(
+    pub(super) fn expire(
         &mut self,
         node: &NodeContext<'_>,
         brakes: Brakes,
@@ -157,22 +157,22 @@ impl Leases {
     }
 
     /// Whether revocations may be proposed for more expired leases.
-    pub fn may_expire(&self, limits: &Limits, brakes: Brakes) -> bool {
+    pub(crate) fn may_expire(&self, limits: &Limits, brakes: Brakes) -> bool {
         self.lessor.reported() <= limits.lease_revoke_batch / 2
             && self.pace.room(brakes.is_beside_etcd) > 0
             && !brakes.has_corrupt_alarm
     }
 
     /// Once per heartbeat: proposes to log the remaining time of some leases, if that is due.
-    pub fn note(&mut self, node: &NodeContext<'_>, proposer: &mut Proposer) {
-        let notes = self.lessor.to_note(node.now, node.limits.lease_checkpoint_batch);
+    pub(super) fn note(&mut self, node: &NodeContext<'_>, proposer: &mut Proposer) {
+        let notes = self.lessor.take_due_notes(node.now, node.limits.lease_checkpoint_batch);
         if !notes.is_empty() {
             proposer.push(Op::LeaseCheckpoint(notes));
         }
     }
 
     /// Takes a client's renewal or time-to-live request. A non-leader forwards it to the leader.
-    pub fn take_question(
+    pub(super) fn take_question(
         &mut self,
         node: &NodeContext<'_>,
         request: RequestId,
@@ -191,7 +191,7 @@ impl Leases {
     /// All leases in the order of their remaining time; `None` if this member does not keep their
     /// deadlines.
     /// Listing them costs some 10 ns a lease, so the requests of one turn share the list.
-    pub fn list(&mut self) -> Option<Arc<[LeaseId]>> {
+    pub(super) fn list(&mut self) -> Option<Arc<[LeaseId]>> {
         let lessor = &self.lessor;
         lessor
             .is_primary()
@@ -206,7 +206,7 @@ impl Leases {
     }
 
     /// Takes a request that a follower has forwarded. Returns a refusal if this member does not lead.
-    pub fn take_peer_question(
+    pub(crate) fn take_peer_question(
         &mut self,
         node: &NodeContext<'_>,
         from: MemberId,
@@ -223,7 +223,7 @@ impl Leases {
         None
     }
 
-    pub fn take_peer_answer(&mut self, answer: LeaseAnswer) {
+    pub(crate) fn take_peer_answer(&mut self, answer: LeaseAnswer) {
         let Some(forwarded) = self.forwarded.remove(&answer.number) else { return };
         let ForwardedQuestion { request, question, .. } = forwarded;
         match answer_body(answer.outcome, question.renew) {
@@ -238,7 +238,7 @@ impl Leases {
 
     /// Sends new questions to the leader, and repeats those that have waited for an answer too
     /// long. If this member has become the leader, it answers them itself.
-    pub fn send_questions(
+    pub(crate) fn send_questions(
         &mut self,
         node: &NodeContext<'_>,
         reads: &mut Reads<IndexWaiter>,
@@ -264,24 +264,24 @@ impl Leases {
 
     /// Repeats the forwarded questions for a new leader, because those sent to the previous leader
     /// may be lost.
-    pub fn ask_again(&mut self) {
+    pub(super) fn ask_again(&mut self) {
         for forwarded in self.forwarded.values_mut() {
             forwarded.sent = None;
             self.has_new_questions = true;
         }
     }
 
-    pub fn has_new_questions(&self) -> bool {
+    pub(crate) fn has_new_questions(&self) -> bool {
         self.has_new_questions
     }
 
     /// The requests whose questions no leader has answered.
-    pub fn forwarded_requests(&self) -> BTreeSet<RequestId> {
+    pub(crate) fn forwarded_requests(&self) -> BTreeSet<RequestId> {
         self.forwarded.values().map(|forwarded| forwarded.request).collect()
     }
 
     /// Drops the questions of requests that have their answer, and those whose deadline has passed.
-    pub fn drop_late(&mut self, now: Instant, requests: &Requests) {
+    pub(crate) fn drop_late(&mut self, now: Instant, requests: &Requests) {
         self.forwarded.retain(|_, forwarded| requests.is_open(forwarded.request.sequence));
         self.awaiting_command.retain(|_, waiting| {
             waiting.retain(|work| work.deadline > now);
@@ -290,7 +290,7 @@ impl Leases {
     }
 
     /// Passes the lease changes of an applied entry to the lessor.
-    pub fn entry_applied(&mut self, now: Instant, results: &mut EntryResults) {
+    pub(crate) fn entry_applied(&mut self, now: Instant, results: &mut EntryResults) {
         for change in results.leases.drain(..) {
             match change {
                 LeaseChange::Granted { id, ttl, granted } => {
@@ -307,7 +307,7 @@ impl Leases {
     }
 
     /// Takes the renewals whose awaited command was applied, or all if this member no longer leads.
-    pub fn take_concluded(&mut self, role: Role) -> Vec<WaitingQuestion> {
+    pub(crate) fn take_concluded(&mut self, role: Role) -> Vec<WaitingQuestion> {
         let outcomes = std::mem::take(&mut self.concluded_leases);
         if role != Role::Leader || !self.lessor.is_primary() {
             return std::mem::take(&mut self.awaiting_command).into_values().flatten().collect();
@@ -318,7 +318,7 @@ impl Leases {
 
     /// Extends a lease while its renewal waits for the read index to be applied. That may take
     /// long, and the lease must not expire meanwhile.
-    pub fn hold(&mut self, now: Instant, work: &WaitingQuestion) {
+    pub(super) fn hold(&mut self, now: Instant, work: &WaitingQuestion) {
         if let Some(lease) = work.renewed_lease() {
             self.lessor.hold(now, lease);
         }
@@ -327,7 +327,7 @@ impl Leases {
     /// Answers a question. A leader may renew a lease only under two conditions (law 4 of the
     /// node): the read index has confirmed its leadership, and it has applied an entry of this
     /// term, which makes the lessor primary.
-    pub fn answer(&mut self, work: WaitingQuestion, context: &mut AnswerContext<'_>) {
+    pub(super) fn answer(&mut self, work: WaitingQuestion, context: &mut AnswerContext<'_>) {
         let AnswerContext { node, applied, requests, out } = context;
         let applied = *applied;
         let LeaseQuestion { lease, renew } = work.question;
@@ -376,24 +376,24 @@ impl Leases {
     }
 
     /// A snapshot has replaced the state, which may have other leases.
-    pub fn state_replaced(&mut self) {
+    pub(crate) fn state_replaced(&mut self) {
         self.lessor.demote();
     }
 
     /// The answers of this turn. They still need a header.
-    pub fn take_replies(&mut self) -> Vec<LeaseReply> {
+    pub(crate) fn take_replies(&mut self) -> Vec<LeaseReply> {
         std::mem::take(&mut self.replies)
     }
 
     /// Proposes to remove the remaining-time notes of renewed leases.
-    pub fn end_notes(&mut self, node: &NodeContext<'_>, proposer: &mut Proposer) {
+    pub(super) fn end_notes(&mut self, node: &NodeContext<'_>, proposer: &mut Proposer) {
         let notes = std::mem::take(&mut self.notes_ended);
         for notes in notes.chunks(node.limits.lease_checkpoint_batch) {
             proposer.push(Op::LeaseCheckpoint(notes.to_vec()));
         }
     }
 
-    pub fn finish_turn(&mut self) {
+    pub(crate) fn finish_turn(&mut self) {
         self.has_new_questions = false;
         self.listed = None;
     }

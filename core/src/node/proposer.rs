@@ -73,7 +73,7 @@ pub(super) struct Proposer {
 }
 
 impl Proposer {
-    pub fn new(config: &NodeConfig) -> Proposer {
+    pub(super) fn new(config: &NodeConfig) -> Proposer {
         Proposer {
             member: config.member,
             incarnation: config.incarnation,
@@ -87,17 +87,17 @@ impl Proposer {
     }
 
     /// Makes a command of this member's own. No client waits for its answer.
-    pub fn own(&self, op: Op) -> Command {
+    pub(super) fn own(&self, op: Op) -> Command {
         Command::own(self.member, self.incarnation, op)
     }
 
-    pub fn push(&mut self, op: Op) {
+    pub(super) fn push(&mut self, op: Op) {
         let command = self.own(op);
         self.queue.push(&command);
     }
 
     /// Proposes a command of this member's own, bypassing the queue. It is not retried if raft drops it.
-    pub fn propose_unqueued(&mut self, op: Op, raft: &mut Raft) {
+    pub(crate) fn propose_unqueued(&mut self, op: Op, raft: &mut Raft) {
         self.raise_first(raft);
         raft.propose(self.dater.dated(&codec::encode_entry(&[self.own(op)]), raft));
     }
@@ -106,18 +106,18 @@ impl Proposer {
     ///
     /// # Errors
     /// The command is larger than a request may be, or the queue is full.
-    pub fn admit(&mut self, command: &Command, limits: &Limits) -> Result<(), Rejection> {
+    pub(super) fn admit(&mut self, command: &Command, limits: &Limits) -> Result<(), Rejection> {
         self.queue.admit(command, limits)
     }
 
     /// Keeps a follower's proposal until the next batch. `commands` is the number of its commands.
-    pub fn gather(&mut self, proposal: RaftMessage, commands: usize) {
+    pub(super) fn gather(&mut self, proposal: RaftMessage, commands: usize) {
         self.gathering.keep(proposal, commands);
     }
 
     /// Drops what only a leader may propose: forwarded commands, and decisions about leases
     /// (law 2). Called in every turn.
-    pub fn drop_unless_leader(&mut self, role: Role) {
+    pub(crate) fn drop_unless_leader(&mut self, role: Role) {
         if role != Role::Leader {
             self.queue.retain(|waiting| !waiting.is_of_lessor || !waiting.id.is_own());
             self.gathering = Gathering::default();
@@ -126,7 +126,7 @@ impl Proposer {
 
     /// Proposes the commands that followers have forwarded. This is also done before this member
     /// gives up the leadership, because they would be lost otherwise.
-    pub fn propose_gathered(&mut self, raft: &mut Raft) {
+    pub(crate) fn propose_gathered(&mut self, raft: &mut Raft) {
         if raft.awaits_change() || raft.is_handing_over() {
             return;
         }
@@ -143,7 +143,7 @@ impl Proposer {
 
     /// Proposes an entry with as many queued commands as the limits allow, followed by `audit`. Returns
     /// the bytes of those commands, even if raft has dropped the entry; `None` if the queue is empty.
-    pub fn propose_next(
+    pub(crate) fn propose_next(
         &mut self,
         audit: Option<&Command>,
         if_lost: IfLost,
@@ -168,24 +168,24 @@ impl Proposer {
     }
 
     /// Proposes a change of the members. Returns whether raft has accepted it.
-    pub fn propose_change(&mut self, change: &Command, raft: &mut Raft) -> bool {
+    pub(crate) fn propose_change(&mut self, change: &Command, raft: &mut Raft) -> bool {
         self.raise_first(raft);
         let data = codec::encode_entry(std::slice::from_ref(change));
         self.was_dropped = !raft.propose_change(data);
         !self.was_dropped
     }
 
-    pub fn was_dropped(&self) -> bool {
+    pub(crate) fn was_dropped(&self) -> bool {
         self.was_dropped
     }
 
     /// Allows a retry of the proposals that raft has dropped. Called once per heartbeat.
-    pub fn tick(&mut self) {
+    pub(super) fn tick(&mut self) {
         self.was_dropped = false;
     }
 
     /// Drops the commands of clients whose requests are not open any more.
-    pub fn drop_late(&mut self, requests: &Requests) {
+    pub(crate) fn drop_late(&mut self, requests: &Requests) {
         self.queue.retain(|waiting| waiting.id.is_own() || requests.is_open(waiting.id.sequence));
         self.in_flight.drop_answered(requests);
     }
@@ -193,7 +193,7 @@ impl Proposer {
     /// Records that this member has applied an entry of `term`. At the first entry of a term,
     /// queues the commands that earlier leaders have lost, and returns `true`. `is_unapplied` tells
     /// which requests wait for a command that this member has not applied.
-    pub fn applied(&mut self, term: Term, is_unapplied: impl Fn(RequestId) -> bool) -> bool {
+    pub(super) fn applied(&mut self, term: Term, is_unapplied: impl Fn(RequestId) -> bool) -> bool {
         self.in_flight.drop_applied(&is_unapplied);
         let is_first = self.in_flight.note_term(term);
         if is_first {
@@ -205,30 +205,30 @@ impl Proposer {
     }
 
     /// Forgets the commands in flight, because the snapshot that has replaced the state may contain them.
-    pub fn state_replaced(&mut self) {
+    pub(crate) fn state_replaced(&mut self) {
         self.in_flight.forget();
     }
 
     /// Notes that all proposed commands are being written as one log batch, which ends at `last`.
-    pub fn batch_leaves(&mut self, now: Instant, last: Index) {
+    pub(crate) fn batch_leaves(&mut self, now: Instant, last: Index) {
         self.gathering.close_batch(now, last);
     }
 
     /// Whether the forwarded commands have reached the bytes that one turn may propose.
-    pub fn is_gathering_full(&self, limits: &Limits) -> bool {
+    pub(crate) fn is_gathering_full(&self, limits: &Limits) -> bool {
         self.gathering.bytes() >= limits.turn_bytes_max
     }
 
-    pub fn gathered_bytes(&self) -> usize {
+    pub(crate) fn gathered_bytes(&self) -> usize {
         self.gathering.bytes()
     }
 
-    pub fn is_queue_empty(&self) -> bool {
+    pub(crate) fn is_queue_empty(&self) -> bool {
         self.queue.is_empty()
     }
 
     /// The state of the proposals, for the plan of a turn.
-    pub fn state(&self, appends: &Appends, raft: &Raft, limits: &Limits) -> Proposals {
+    pub(super) fn state(&self, appends: &Appends, raft: &Raft, limits: &Limits) -> Proposals {
         let commit = raft.commit();
         Proposals {
             are_waiting: !self.queue.is_empty() || !self.gathering.is_empty(),

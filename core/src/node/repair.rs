@@ -83,7 +83,7 @@ pub(super) struct Repairs {
 }
 
 impl Repairs {
-    pub fn new(losses: Losses, checkpoint: Index) -> Repairs {
+    pub(super) fn new(losses: Losses, checkpoint: Index) -> Repairs {
         Repairs {
             refill: LogRefill::new(losses.fragments, losses.tail.is_some()),
             health: StateHealth::at_start(losses.lacks_state, checkpoint),
@@ -98,29 +98,29 @@ impl Repairs {
     }
 
     /// Whether this run has asked peers for a repair. If so, a snapshot need not come from a leader.
-    pub fn has_asked(&self) -> bool {
+    pub(crate) fn has_asked(&self) -> bool {
         self.rounds > 0
     }
 
     /// The transfer of a snapshot to a peer has begun or ended.
-    pub fn set_shipping(&mut self, to: MemberId, is_shipping: bool) {
+    pub(crate) fn set_shipping(&mut self, to: MemberId, is_shipping: bool) {
         match is_shipping {
             true => self.shipping.insert(to),
             false => self.shipping.remove(&to),
         };
     }
 
-    pub fn is_copy(&self, raft: &Raft) -> bool {
+    pub(super) fn is_copy(&self, raft: &Raft) -> bool {
         self.is_copy && raft.leader().is_none()
     }
 
     /// Whether some values cannot be read, or the state cannot be used.
-    pub fn has_damage(&self) -> bool {
+    pub(super) fn has_damage(&self) -> bool {
         self.hand_over.is_some() || self.health != StateHealth::Usable
     }
 
     /// The storage engine has found damage, or has repaired some.
-    pub fn damage_changed(&mut self, now: Instant, is_unrepaired: bool, limits: &Limits) {
+    pub(crate) fn damage_changed(&mut self, now: Instant, is_unrepaired: bool, limits: &Limits) {
         self.health.retry();
         let timeout = limits.election_timeout;
         let first = (now + timeout / 2, timeout * HAND_OVER_TIMEOUTS);
@@ -142,7 +142,7 @@ pub(super) struct RepairHandler<'a> {
 }
 
 impl RepairHandler<'_> {
-    pub fn receive(&mut self, from: MemberId, message: Repair, out: &mut Output) {
+    pub(super) fn receive(&mut self, from: MemberId, message: Repair, out: &mut Output) {
         match message {
             Repair::AskEntries { number, from: index } => {
                 self.tell_entries(from, number, index, out)
@@ -162,7 +162,7 @@ impl RepairHandler<'_> {
         }
     }
 
-    pub fn tick(&mut self, now: Instant, out: &mut Output) {
+    pub(super) fn tick(&mut self, now: Instant, out: &mut Output) {
         self.repairs.is_copy = self.repairs.is_copy(self.raft);
         if self.is_fenced {
             return;

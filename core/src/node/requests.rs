@@ -37,50 +37,50 @@ pub(super) struct Requests {
 }
 
 impl Requests {
-    pub fn new(config: &NodeConfig) -> Requests {
+    pub(super) fn new(config: &NodeConfig) -> Requests {
         let (member, incarnation) = (config.member, config.incarnation);
         Requests { member, incarnation, pending: BySequence::default(), answers: Vec::new() }
     }
 
     /// Adds a request. Its number must be higher than all earlier numbers of the same edge.
-    pub fn add(&mut self, sequence: u64, request: OpenRequest) {
+    pub(super) fn add(&mut self, sequence: u64, request: OpenRequest) {
         self.pending.push(sequence, request);
     }
 
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.pending.len()
     }
 
-    pub fn is_open(&self, sequence: u64) -> bool {
+    pub(super) fn is_open(&self, sequence: u64) -> bool {
         self.pending.contains(sequence)
     }
 
     /// Whether this run of this member took the request and has not answered it.
-    pub fn owes(&self, id: RequestId) -> bool {
+    pub(super) fn owes(&self, id: RequestId) -> bool {
         let own = id.member == self.member && id.incarnation == self.incarnation;
         own && self.is_open(id.sequence)
     }
 
-    pub fn id(&self, sequence: u64) -> RequestId {
+    pub(super) fn id(&self, sequence: u64) -> RequestId {
         let (member, incarnation) = (self.member, self.incarnation);
         RequestId { member, incarnation, sequence }
     }
 
     /// The request with the earliest deadline, if `now` has reached it.
-    pub fn first_late(&self, now: Instant) -> Option<(RequestId, OpenRequest)> {
+    pub(crate) fn first_late(&self, now: Instant) -> Option<(RequestId, OpenRequest)> {
         let (sequence, request) = self.pending.first_late(now)?;
         Some((self.id(sequence), request))
     }
 
     /// Answers a request of this run, if it has no answer yet. Ignores all others.
-    pub fn answer(&mut self, id: RequestId, result: Result<Response, Rejection>) {
+    pub(super) fn answer(&mut self, id: RequestId, result: Result<Response, Rejection>) {
         if self.owes(id) && self.pending.remove(id.sequence).is_some() {
             self.answers.push(Answer { id, result });
         }
     }
 
     /// Passes on the answers of the turn.
-    pub fn reply(&mut self, out: &mut Output) {
+    pub(super) fn reply(&mut self, out: &mut Output) {
         let reply = |Answer { id, result }| Effect::Reply { id, result };
         out.effects.extend(self.answers.drain(..).map(reply));
     }

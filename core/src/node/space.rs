@@ -84,7 +84,7 @@ pub(super) struct Space {
 }
 
 impl Space {
-    pub fn new(config: &NodeConfig) -> Space {
+    pub(super) fn new(config: &NodeConfig) -> Space {
         Space {
             member: config.member,
             has_no_room: false,
@@ -102,22 +102,22 @@ impl Space {
         }
     }
 
-    pub fn is_disk_full(&self) -> bool {
+    pub(super) fn is_disk_full(&self) -> bool {
         self.has_no_room || self.is_checkpoint_stuck || self.awaits_snapshot
     }
 
     /// Whether this member raises the alarm for its own full disk.
-    pub fn is_raising_alarm(&self) -> bool {
+    pub(crate) fn is_raising_alarm(&self) -> bool {
         self.full_disks.is_raising()
     }
 
     /// Whether this member drops the entries that need space.
-    pub fn refuses_growth(&self) -> bool {
+    pub(crate) fn refuses_growth(&self) -> bool {
         self.full_disks.refuses_growth()
     }
 
     /// Plans the next attempt after a failed checkpoint, unless one is planned (law 3).
-    pub fn plan_retry(&mut self, now: Instant, first_pause: Duration) {
+    pub(super) fn plan_retry(&mut self, now: Instant, first_pause: Duration) {
         if self.retry_at.is_none() {
             self.retry_pause = (self.retry_pause * 2).max(first_pause).min(RETRY_PAUSE_MAX);
             self.retry_at = Some(now + self.retry_pause);
@@ -125,14 +125,14 @@ impl Space {
     }
 
     /// A checkpoint is durable, or a snapshot has replaced the state.
-    pub fn state_is_durable(&mut self) {
+    pub(crate) fn state_is_durable(&mut self) {
         self.is_checkpoint_stuck = false;
     }
 
     /// Whether a failed checkpoint is to be retried now. That is needed only while the disk is
     /// full. If another checkpoint is under way, the pause starts again, so that slow checkpoints
     /// do not run back to back.
-    pub fn take_retry(&mut self, now: Instant, is_under_way: bool) -> bool {
+    pub(crate) fn take_retry(&mut self, now: Instant, is_under_way: bool) -> bool {
         if !self.has_no_room {
             self.retry_pause = Duration::ZERO;
         }
@@ -143,24 +143,29 @@ impl Space {
         is_due && !is_under_way
     }
 
-    pub fn is_alarm_wanted(&self) -> bool {
+    pub(crate) fn is_alarm_wanted(&self) -> bool {
         self.is_alarm_wanted
     }
 
     /// Whether there is no space for an operation, on the disk or within the quota. Its request is
     /// then refused with [`Space::refuse`].
-    pub fn has_no_room_for(&self, op: &Op, machine: &Machine, quota: Option<u64>) -> bool {
+    pub(crate) fn has_no_room_for(&self, op: &Op, machine: &Machine, quota: Option<u64>) -> bool {
         (self.is_disk_full() && op.needs_space()) || crosses(op, machine.stored_bytes(), quota)
     }
 
     /// Whether only the alarm forbids an operation. It then waits for a read index to confirm that
     /// (law 4).
-    pub fn must_confirm_alarm(&self, op: &Op, machine: &Machine, quota: Option<u64>) -> bool {
+    pub(crate) fn must_confirm_alarm(
+        &self,
+        op: &Op,
+        machine: &Machine,
+        quota: Option<u64>,
+    ) -> bool {
         machine.raised().no_space && op.needs_space() && !self.has_no_room_for(op, machine, quota)
     }
 
     /// Answers "no space" once the alarm is raised, or at once if this member raises no alarm.
-    pub fn refuse(&mut self, id: RequestId, machine: &Machine, requests: &mut Requests) {
+    pub(super) fn refuse(&mut self, id: RequestId, machine: &Machine, requests: &mut Requests) {
         if self.is_alarm_raised(machine) || self.refuses_without_alarm() {
             return requests.answer(id, Err(Rejection::NoSpace));
         }
@@ -169,7 +174,7 @@ impl Space {
     }
 
     /// Proposes the alarm if it is needed. Called in every turn, before commands are proposed.
-    pub fn raise_alarm(
+    pub(super) fn raise_alarm(
         &mut self,
         node: &NodeContext<'_>,
         may_raise: bool,
@@ -218,7 +223,7 @@ impl Space {
     }
 
     /// Once per heartbeat: alarms that are not needed any more are cleared, one at a time.
-    pub fn clear_alarms(
+    pub(super) fn clear_alarms(
         &mut self,
         node: &NodeContext<'_>,
         machine: &Machine,
@@ -247,7 +252,7 @@ impl Space {
     }
 
     /// Answers the requests that have waited for the alarm, if it is raised.
-    pub fn answer_refused(&mut self, machine: &Machine, requests: &mut Requests) {
+    pub(crate) fn answer_refused(&mut self, machine: &Machine, requests: &mut Requests) {
         if self.refused.is_empty()
             || !(self.is_alarm_raised(machine) || self.refuses_without_alarm())
         {
@@ -259,16 +264,16 @@ impl Space {
     }
 
     /// Whether the request with this number waits for the alarm, to be answered "no space".
-    pub fn refuses(&self, sequence: u64) -> bool {
+    pub(super) fn refuses(&self, sequence: u64) -> bool {
         self.refused.contains(&sequence)
     }
 
     /// Forgets a request whose deadline has passed. Returns whether it has waited for the alarm.
-    pub fn forget(&mut self, sequence: u64) -> bool {
+    pub(super) fn forget(&mut self, sequence: u64) -> bool {
         self.refused.remove(&sequence)
     }
 
-    pub fn drop_late(&mut self, requests: &Requests) {
+    pub(crate) fn drop_late(&mut self, requests: &Requests) {
         self.held.drop_late(requests);
         self.decidable.retain(|id| requests.is_open(id.sequence));
     }

@@ -47,25 +47,25 @@ pub(super) struct Takeover {
 
 impl Takeover {
     /// Whether the cluster may have members of etcd.
-    pub fn is_mixed(&self) -> bool {
+    pub(super) fn is_mixed(&self) -> bool {
         self.configured.is_some()
     }
 
     /// Whether a peer counts as a member of etcd: it has not connected over Holdfast's protocol.
-    pub fn is_etcd(&self, peer: MemberId, members: &Members) -> bool {
+    pub(super) fn is_etcd(&self, peer: MemberId, members: &Members) -> bool {
         self.is_mixed() && !members.is_of_holdfast(peer)
     }
 
     /// Whether any peer counts as a member of etcd. A joining member knows no peers yet, so in a
     /// mixed cluster it assumes that one does.
-    pub fn is_beside_etcd(&self, own: MemberId, raft: &Raft, members: &Members) -> bool {
+    pub(super) fn is_beside_etcd(&self, own: MemberId, raft: &Raft, members: &Members) -> bool {
         let all = || raft.voters().into_iter().chain(raft.learners());
         self.is_mixed()
             && (!raft.is_member() || all().any(|id| id != own && self.is_etcd(id, members)))
     }
 
     /// Enters or leaves the mode for a cluster with etcds, as `rules` demand.
-    pub fn follow(&mut self, rules: Rules, limits: &mut Limits, raft: &mut Raft) {
+    pub(super) fn follow(&mut self, rules: Rules, limits: &mut Limits, raft: &mut Raft) {
         if let Some(configured) = self.configured.take() {
             *limits = *configured;
         }
@@ -80,14 +80,14 @@ impl Takeover {
 
     /// Whether an operation is a switch to Holdfast's own log that would leave an etcd, or wrong
     /// data, in the cluster.
-    pub fn is_unfit_switch(&self, op: &Op, own: MemberId, members: &Members) -> bool {
+    pub(crate) fn is_unfit_switch(&self, op: &Op, own: MemberId, members: &Members) -> bool {
         let Op::Takeover(TakeoverOp::Switch { members: listed }) = op else { return false };
         self.differs_from_etcd() || listed.iter().any(|id| *id != own && self.is_etcd(*id, members))
     }
 
     /// Adapts a peer's message to a cluster with etcds. `None` if the message is dropped.
     #[inline]
-    pub fn adapt_message(
+    pub(crate) fn adapt_message(
         &self,
         from: MemberId,
         message: Message,

@@ -60,7 +60,7 @@ pub(super) struct NextPublication {
 }
 
 impl NextPublication {
-    pub fn add(&mut self, mut results: EntryResults) {
+    pub(super) fn add(&mut self, mut results: EntryResults) {
         self.is_due = true;
         self.events_omitted |= results.events_omitted;
         self.events.append(&mut results.events);

@@ -31,7 +31,7 @@ use crate::message::repair::Fragment;
 
 /// A request to read entries from disk.
 #[derive(Clone, Copy, Debug)]
-pub struct WantedEntries {
+pub(crate) struct WantedEntries {
     pub number: u64,
     pub from: Index,
     /// One past the index of the last wanted entry.
@@ -173,7 +173,7 @@ impl Log {
 
     /// Whether a member has needed a later checkpoint since the last call. The present one is of no
     /// use if that member was added after it, or if unreadable entries follow it.
-    pub fn take_stale(&mut self) -> bool {
+    pub(crate) fn take_stale(&mut self) -> bool {
         self.stale.take()
     }
 
@@ -214,7 +214,7 @@ impl Log {
     }
 
     /// Takes the requests for entries on disk that were made since the last call.
-    pub fn take_wanted(&mut self) -> Vec<WantedEntries> {
+    pub(crate) fn take_wanted(&mut self) -> Vec<WantedEntries> {
         let fetches = self.fetches.get_mut();
         let wanted = std::mem::take(&mut fetches.wanted);
         let orders = wanted.iter().map(|fetch| fetch.request).collect();
@@ -245,7 +245,7 @@ impl Log {
     }
 
     /// Drops the entries that were read last.
-    pub fn forget_fetched(&mut self) {
+    pub(crate) fn forget_fetched(&mut self) {
         self.fetches.get_mut().arrived.clear();
     }
 

@@ -150,14 +150,14 @@ impl Raft {
 
     /// Proposes the entry of a membership change. Returns `false` if the crate drops it, see
     /// [`Raft::propose`]. On a leader no other change may be pending.
-    pub fn propose_change(&mut self, data: Bytes) -> bool {
+    pub(crate) fn propose_change(&mut self, data: Bytes) -> bool {
         let propose = message::proposal(self.raw.id(), self.term(), EntryKind::ConfChange, data);
         self.call(|raw| raw.step(propose).is_ok())
     }
 
     /// Whether an earlier change may still be unapplied. The crate would then replace the next
     /// change by an empty entry.
-    pub fn change_pending(&self) -> bool {
+    pub(crate) fn change_pending(&self) -> bool {
         self.raw.last_change() > self.raw.applied()
     }
 
@@ -166,7 +166,7 @@ impl Raft {
         self.raw.progress(self.raw.id()).is_some()
     }
 
-    pub fn is_handing_over(&self) -> bool {
+    pub(crate) fn is_handing_over(&self) -> bool {
         self.raw.heir().is_some()
     }
 
@@ -209,7 +209,7 @@ impl Raft {
     }
 
     /// Whether this member leads, and `member` has not answered the first append yet.
-    pub fn awaits_first_answer(&self, member: MemberId) -> bool {
+    pub(crate) fn awaits_first_answer(&self, member: MemberId) -> bool {
         let progress = self.raw.progress(member);
         let is_asked = |it: Progress| it.matched == Index(0) && it.state == ProgressState::Probe;
         self.role() == Role::Leader && progress.is_some_and(is_asked)

@@ -34,7 +34,7 @@ const KINDS: [(RaftKind, MessageType); 14] = [
     (RaftKind::TransferLeader, MessageType::MsgTransferLeader),
 ];
 
-pub fn from_raft(message: eraftpb::Message) -> RaftMessage {
+pub(crate) fn from_raft(message: eraftpb::Message) -> RaftMessage {
     let kind = KINDS.iter().find(|(_, theirs)| *theirs == message.get_msg_type());
     let snapshot = message.snapshot.as_ref().map(meta_from_raft);
     let mut ours = RaftMessage {
@@ -62,7 +62,7 @@ pub fn from_raft(message: eraftpb::Message) -> RaftMessage {
     ours
 }
 
-pub fn to_raft(message: RaftMessage) -> eraftpb::Message {
+pub(crate) fn to_raft(message: RaftMessage) -> eraftpb::Message {
     let kind = KINDS.iter().find(|(ours, _)| *ours == message.kind);
     let mut to = eraftpb::Message::default();
     to.set_msg_type(kind.expect("every kind is in the table").1);
@@ -111,7 +111,7 @@ pub fn entry_from_raft(entry: &eraftpb::Entry) -> Entry {
     Entry { at: Position::new(entry.index, entry.term), kind, data: data.clone() }
 }
 
-pub fn entry_to_raft(entry: Entry) -> eraftpb::Entry {
+pub(crate) fn entry_to_raft(entry: Entry) -> eraftpb::Entry {
     let mut to = eraftpb::Entry::default();
     to.set_entry_type(match entry.kind {
         EntryKind::Normal => eraftpb::EntryType::EntryNormal,
@@ -127,7 +127,7 @@ pub fn entry_to_raft(entry: Entry) -> eraftpb::Entry {
     to
 }
 
-pub fn meta_from_raft(snapshot: &eraftpb::Snapshot) -> SnapshotMeta {
+pub(crate) fn meta_from_raft(snapshot: &eraftpb::Snapshot) -> SnapshotMeta {
     let metadata = snapshot.get_metadata();
     let members = |ids: &[u64]| ids.iter().map(|id| MemberId(*id)).collect();
     SnapshotMeta {
@@ -138,7 +138,7 @@ pub fn meta_from_raft(snapshot: &eraftpb::Snapshot) -> SnapshotMeta {
 }
 
 /// The crate's description of a snapshot, without data. The files travel by other means.
-pub fn meta_to_raft(meta: &SnapshotMeta) -> eraftpb::Snapshot {
+pub(crate) fn meta_to_raft(meta: &SnapshotMeta) -> eraftpb::Snapshot {
     let mut snapshot = eraftpb::Snapshot::default();
     let metadata = snapshot.mut_metadata();
     metadata.index = meta.at.index.0;

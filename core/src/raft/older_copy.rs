@@ -113,7 +113,7 @@ impl Raft {
 
     /// Adds to a leader's heartbeat what the crate leaves out: the term of the entry at the commit
     /// index (law 2), and the entry that the receiver has lost (law 3).
-    pub fn add_lost_entry(&mut self, heartbeat: &mut RaftMessage) {
+    pub(crate) fn add_lost_entry(&mut self, heartbeat: &mut RaftMessage) {
         match self.log().term_at(heartbeat.commit) {
             Some(term) => heartbeat.commit_term = term,
             None => heartbeat.commit = Index(0),

@@ -56,15 +56,15 @@ pub(super) struct Progress {
 
 /// Calls of the crate's documented interface.
 impl Raw {
-    pub fn new(config: &Config, log: Log) -> raft::Result<Raw> {
+    pub(super) fn new(config: &Config, log: Log) -> raft::Result<Raw> {
         RawNode::new(config, log, &slog::Logger::root(slog::Discard, slog::o!())).map(Raw)
     }
 
-    pub fn tick(&mut self) {
+    pub(super) fn tick(&mut self) {
         self.0.tick();
     }
 
-    pub fn step(&mut self, message: eraftpb::Message) -> raft::Result<()> {
+    pub(super) fn step(&mut self, message: eraftpb::Message) -> raft::Result<()> {
         match message.get_msg_type() {
             eraftpb::MessageType::MsgHeartbeatResponse => self.step_heartbeat_response(message),
             eraftpb::MessageType::MsgAppendResponse => self.step_append_response(message),
@@ -73,105 +73,114 @@ impl Raw {
         }
     }
 
-    pub fn campaign(&mut self) -> raft::Result<()> {
+    pub(super) fn campaign(&mut self) -> raft::Result<()> {
         self.0.campaign()
     }
 
-    pub fn ping(&mut self) {
+    pub(super) fn ping(&mut self) {
         self.0.ping();
     }
 
-    pub fn read_index(&mut self, context: Vec<u8>) {
+    pub(super) fn read_index(&mut self, context: Vec<u8>) {
         self.0.read_index(context);
     }
 
-    pub fn transfer_leader(&mut self, to: MemberId) {
+    pub(crate) fn transfer_leader(&mut self, to: MemberId) {
         self.0.transfer_leader(to.0);
     }
 
-    pub fn reconfigure(&mut self, change_type: ConfChangeType, id: MemberId) -> raft::Result<()> {
+    pub(crate) fn reconfigure(
+        &mut self,
+        change_type: ConfChangeType,
+        id: MemberId,
+    ) -> raft::Result<()> {
         let change = ConfChange { change_type, node_id: id.0, ..ConfChange::default() };
         self.0.apply_conf_change(&change).map(drop)
     }
 
-    pub fn ready(&mut self) -> Option<Ready> {
+    pub(super) fn ready(&mut self) -> Option<Ready> {
         self.0.has_ready().then(|| self.0.ready())
     }
 
-    pub fn accept(&mut self, ready: Ready) {
+    pub(super) fn accept(&mut self, ready: Ready) {
         self.0.mut_store().append(ready.entries());
         self.0.advance_append_async(ready);
     }
 
-    pub fn on_persist_ready(&mut self, number: u64) {
+    pub(super) fn on_persist_ready(&mut self, number: u64) {
         self.0.on_persist_ready(number);
     }
 
-    pub fn on_entries_fetched(&mut self, context: GetEntriesContext) {
+    pub(crate) fn on_entries_fetched(&mut self, context: GetEntriesContext) {
         self.0.on_entries_fetched(context);
     }
 
-    pub fn advance_apply_to(&mut self, index: Index) {
+    pub(crate) fn advance_apply_to(&mut self, index: Index) {
         self.0.advance_apply_to(index.0);
     }
 
-    pub fn report_snapshot(&mut self, to: MemberId, status: SnapshotStatus) {
+    pub(crate) fn report_snapshot(&mut self, to: MemberId, status: SnapshotStatus) {
         if self.0.raft.prs().get(to.0).is_some_and(|it| it.pending_snapshot != PAUSED) {
             self.0.report_snapshot(to.0, status);
         }
     }
 
-    pub fn report_unreachable(&mut self, peer: MemberId) {
+    pub(crate) fn report_unreachable(&mut self, peer: MemberId) {
         self.0.report_unreachable(peer.0);
     }
 
     /// The last entry of the snapshot that the next `Ready` will have.
-    pub fn snapshot(&self) -> Option<Position> {
+    pub(super) fn snapshot(&self) -> Option<Position> {
         let metadata = self.0.snap()?.get_metadata();
         Some(Position::new(metadata.index, metadata.term))
     }
 
-    pub fn log(&self) -> &Log {
+    pub(super) fn log(&self) -> &Log {
         self.0.store()
     }
 
-    pub fn log_mut(&mut self) -> &mut Log {
+    pub(crate) fn log_mut(&mut self) -> &mut Log {
         self.0.mut_store()
     }
 }
 
 /// Writes to the crate's inner fields (first table at the top of this file).
 impl Raw {
-    pub fn set_timeout(&mut self, ticks: usize) {
+    pub(crate) fn set_timeout(&mut self, ticks: usize) {
         self.0.raft.set_randomized_election_timeout(ticks);
     }
 
     /// Becomes a follower in the same term, without a leader.
-    pub fn become_follower(&mut self) {
+    pub(crate) fn become_follower(&mut self) {
         self.0.raft.become_follower(self.0.raft.term, INVALID_ID);
     }
 
-    pub fn forget_leader(&mut self) {
+    pub(crate) fn forget_leader(&mut self) {
         self.0.raft.leader_id = INVALID_ID;
     }
 
-    pub fn set_elapsed(&mut self, ticks: usize) {
+    pub(crate) fn set_elapsed(&mut self, ticks: usize) {
         self.0.raft.election_elapsed = ticks;
     }
 
-    pub fn set_active(&mut self, peer: MemberId) {
+    pub(super) fn set_active(&mut self, peer: MemberId) {
         if let Some(progress) = self.0.raft.mut_prs().get_mut(peer.0) {
             progress.recent_active = true;
         }
     }
 
-    pub fn vote_for_leader(&mut self) {
+    pub(crate) fn vote_for_leader(&mut self) {
         self.0.raft.vote = self.0.raft.leader_id;
     }
 
     /// Forgets a peer's acknowledgements above `known`, and probes its log at `last`. Returns the
     /// highest forgotten one.
-    pub fn lower_matched(&mut self, peer: MemberId, known: Index, last: Index) -> Option<Index> {
+    pub(crate) fn lower_matched(
+        &mut self,
+        peer: MemberId,
+        known: Index,
+        last: Index,
+    ) -> Option<Index> {
         let progress = self.0.raft.mut_prs().get_mut(peer.0).filter(|it| it.matched > known.0)?;
         let acknowledged = std::mem::replace(&mut progress.matched, known.0);
         // A snapshot transfer to the peer continues, since the peer needs it even more.
@@ -184,7 +193,7 @@ impl Raw {
 
     /// Pauses a peer, so that it gets only heartbeats. During a snapshot transfer the peer is
     /// paused anyway.
-    pub fn pause(&mut self, peer: MemberId) {
+    pub(super) fn pause(&mut self, peer: MemberId) {
         let Some(progress) = self.0.raft.mut_prs().get_mut(peer.0) else { return };
         if progress.state == ProgressState::Replicate {
             progress.become_probe();
@@ -195,7 +204,7 @@ impl Raw {
     }
 
     /// Ends a peer's pause, and probes its log at the index where the pause began.
-    pub fn resume(&mut self, peer: MemberId) {
+    pub(super) fn resume(&mut self, peer: MemberId) {
         let progress = self.0.raft.mut_prs().get_mut(peer.0);
         if let Some(progress) = progress.filter(|it| it.pending_snapshot == PAUSED) {
             (progress.state, progress.pending_snapshot) = (ProgressState::Probe, 0);
@@ -204,126 +213,126 @@ impl Raw {
         }
     }
 
-    pub fn append(&mut self, entries: Vec<Entry>) {
+    pub(super) fn append(&mut self, entries: Vec<Entry>) {
         let entries: Vec<_> = entries.into_iter().map(message::entry_to_raft).collect();
         self.0.raft.raft_log.append(&entries);
     }
 
-    pub fn commit_to(&mut self, index: Index) {
+    pub(crate) fn commit_to(&mut self, index: Index) {
         self.0.raft.raft_log.commit_to(index.0);
     }
 }
 
 /// Reads of the crate's inner fields (second table at the top of this file).
 impl Raw {
-    pub fn id(&self) -> MemberId {
+    pub(super) fn id(&self) -> MemberId {
         MemberId(self.0.raft.id)
     }
 
-    pub fn term(&self) -> Term {
+    pub(super) fn term(&self) -> Term {
         Term(self.0.raft.term)
     }
 
-    pub fn vote(&self) -> Option<MemberId> {
+    pub(super) fn vote(&self) -> Option<MemberId> {
         (self.0.raft.vote != INVALID_ID).then_some(MemberId(self.0.raft.vote))
     }
 
-    pub fn state(&self) -> StateRole {
+    pub(super) fn state(&self) -> StateRole {
         self.0.raft.state
     }
 
-    pub fn leader(&self) -> Option<MemberId> {
+    pub(super) fn leader(&self) -> Option<MemberId> {
         (self.0.raft.leader_id != INVALID_ID).then_some(MemberId(self.0.raft.leader_id))
     }
 
-    pub fn is_voter(&self) -> bool {
+    pub(super) fn is_voter(&self) -> bool {
         self.0.raft.promotable()
     }
 
-    pub fn timeout(&self) -> usize {
+    pub(super) fn timeout(&self) -> usize {
         self.0.raft.randomized_election_timeout()
     }
 
-    pub fn elapsed(&self) -> usize {
+    pub(super) fn elapsed(&self) -> usize {
         self.0.raft.election_elapsed
     }
 
     /// A leader's log has no membership change after this index.
-    pub fn last_change(&self) -> Index {
+    pub(crate) fn last_change(&self) -> Index {
         Index(self.0.raft.pending_conf_index)
     }
 
     /// The member to which this leader hands over.
-    pub fn heir(&self) -> Option<MemberId> {
+    pub(super) fn heir(&self) -> Option<MemberId> {
         self.0.raft.lead_transferee.map(MemberId)
     }
 
-    pub fn has_one_voter(&self) -> bool {
+    pub(super) fn has_one_voter(&self) -> bool {
         self.0.raft.prs().is_singleton()
     }
 
-    pub fn has_learners(&self) -> bool {
+    pub(crate) fn has_learners(&self) -> bool {
         !self.0.raft.prs().conf().learners().is_empty()
     }
 
-    pub fn voters(&self) -> Vec<MemberId> {
+    pub(super) fn voters(&self) -> Vec<MemberId> {
         sorted(self.0.raft.prs().conf().voters().ids().iter())
     }
 
-    pub fn learners(&self) -> Vec<MemberId> {
+    pub(super) fn learners(&self) -> Vec<MemberId> {
         sorted(self.0.raft.prs().conf().learners().iter().copied())
     }
 
     /// `None` if the member is neither a voter nor a learner.
-    pub fn progress(&self, member: MemberId) -> Option<Progress> {
+    pub(super) fn progress(&self, member: MemberId) -> Option<Progress> {
         let progress = self.0.raft.prs().get(member.0)?;
         let is_paused = progress.pending_snapshot == PAUSED;
         let state = if is_paused { ProgressState::Probe } else { progress.state };
         Some(Progress { matched: Index(progress.matched), state })
     }
 
-    pub fn active_members(&self) -> impl Iterator<Item = MemberId> {
+    pub(crate) fn active_members(&self) -> impl Iterator<Item = MemberId> {
         self.0.raft.prs().iter().filter(|(_, it)| it.recent_active).map(|(id, _)| MemberId(*id))
     }
 
     /// The entries that the next `Ready` will have.
-    pub fn new_entries(&self) -> &[eraftpb::Entry] {
+    pub(crate) fn new_entries(&self) -> &[eraftpb::Entry] {
         self.0.raft.raft_log.unstable_entries()
     }
 
-    pub fn entries_after(&self, applied: Index) -> Vec<eraftpb::Entry> {
+    pub(super) fn entries_after(&self, applied: Index) -> Vec<eraftpb::Entry> {
         let log = &self.0.raft.raft_log;
         let entries = log.entries(applied.0 + 1, None, GetEntriesContext::empty(false));
         entries.expect("the entries above the applied index are in memory")
     }
 
     /// The position of the entry at `index`. Its term is 0 if the log has no such entry.
-    pub fn position(&self, index: Index) -> Position {
+    pub(super) fn position(&self, index: Index) -> Position {
         Position::new(index.0, self.0.raft.raft_log.term(index.0).unwrap_or(0))
     }
 
-    pub fn last(&self) -> Position {
+    pub(super) fn last(&self) -> Position {
         Position::new(self.last_index().0, self.0.raft.raft_log.last_term())
     }
 
-    pub fn last_committed(&self) -> Position {
+    pub(crate) fn last_committed(&self) -> Position {
         let (index, term) = self.0.raft.raft_log.commit_info();
         Position::new(index, term)
     }
 
-    pub fn last_index(&self) -> Index {
+    pub(crate) fn last_index(&self) -> Index {
         Index(self.0.raft.raft_log.last_index())
     }
 
-    pub fn committed(&self) -> Index {
+    pub(super) fn committed(&self) -> Index {
         Index(self.0.raft.raft_log.committed)
     }
 
-    pub fn persisted(&self) -> Index {
+    pub(crate) fn persisted(&self) -> Index {
         Index(self.0.raft.raft_log.persisted)
     }
 
-    pub fn applied(&self) -> Index {
+    pub(super) fn applied(&self) -> Index {
         Index(self.0.raft.raft_log.applied)
     }
 }

@@ -40,7 +40,7 @@ struct Taken {
 
 impl ReadRequests {
     /// Whether a request of `from` for a read index is new. Remembers its context.
-    pub fn take(&mut self, from: MemberId, context: &[u8]) -> bool {
+    pub(super) fn take(&mut self, from: MemberId, context: &[u8]) -> bool {
         let Some(asked) = ReadContext::decode(context).filter(|asked| asked.member == from) else {
             return false;
         };
@@ -54,7 +54,7 @@ impl ReadRequests {
     }
 
     /// Forgets all members that have left the cluster.
-    pub fn retain(&mut self, is_member: impl Fn(MemberId) -> bool) {
+    pub(super) fn retain(&mut self, is_member: impl Fn(MemberId) -> bool) {
         self.0.retain(|member, _| is_member(*member));
     }
 }

@@ -25,7 +25,7 @@ struct Batch<T> {
 
 /// Readers that wait for a read index. The node chooses their type `T`.
 #[derive(Debug)]
-pub struct Reads<T> {
+pub(crate) struct Reads<T> {
     member: MemberId,
     incarnation: Incarnation,
     retry_after: Duration,
@@ -40,7 +40,11 @@ pub struct Reads<T> {
 }
 
 impl<T> Reads<T> {
-    pub fn new(member: MemberId, incarnation: Incarnation, retry_after: Duration) -> Reads<T> {
+    pub(crate) fn new(
+        member: MemberId,
+        incarnation: Incarnation,
+        retry_after: Duration,
+    ) -> Reads<T> {
         Reads {
             member,
             incarnation,
@@ -53,14 +57,14 @@ impl<T> Reads<T> {
         }
     }
 
-    pub fn join(&mut self, reader: T) {
+    pub(crate) fn join(&mut self, reader: T) {
         self.gathering.push(reader);
     }
 
     /// Starts the next batch, and returns the context to ask the leader with. Returns `None` if no
     /// reader waits, or if too many batches are in flight. After a timeout, the next batch starts
     /// even without new readers, because its answer also serves the earlier batches.
-    pub fn ask(&mut self, now: Instant) -> Option<Vec<u8>> {
+    pub(crate) fn ask(&mut self, now: Instant) -> Option<Vec<u8>> {
         let is_recent = |batch: &Batch<T>| now.since(batch.asked) < self.retry_after;
         self.asked.retain(|_, batch| is_recent(batch) || !batch.readers.is_empty());
         let recent = self.asked.values().filter(|batch| is_recent(batch)).count();
@@ -76,14 +80,14 @@ impl<T> Reads<T> {
 
     /// Retries all unanswered batches once a new leader can answer, because the requests to the
     /// previous leader may be lost.
-    pub fn ask_again(&mut self) {
+    pub(crate) fn ask_again(&mut self) {
         let asked = std::mem::take(&mut self.asked);
         self.gathering.extend(asked.into_values().flat_map(|batch| batch.readers));
     }
 
     /// Takes the read index for a batch: its readers may read once this member has applied that
     /// index. Earlier batches were asked earlier, so the index serves them too.
-    pub fn answered(&mut self, context: &[u8], index: Index) {
+    pub(crate) fn answered(&mut self, context: &[u8], index: Index) {
         let Some(number) = self.number(context) else { return };
         if number > self.next || self.asked.range(..=number).next().is_none() {
             return; // the batch was never sent, is answered, or has joined a later batch
@@ -95,7 +99,7 @@ impl<T> Reads<T> {
     }
 
     /// Removes and returns the readers whose read index is applied.
-    pub fn take_ready(&mut self, applied: Index) -> Vec<T> {
+    pub(crate) fn take_ready(&mut self, applied: Index) -> Vec<T> {
         let (mut ready, mut place, mut gone) = (Vec::new(), 0, 0);
         let shown = self.confirmed_count;
         self.indexed.retain_mut(|(index, readers)| {
@@ -112,7 +116,7 @@ impl<T> Reads<T> {
     }
 
     /// Readers whose read index is known but not applied yet. Returns each of them once.
-    pub fn confirmed(&mut self) -> impl Iterator<Item = &T> {
+    pub(crate) fn confirmed(&mut self) -> impl Iterator<Item = &T> {
         let shown = std::mem::replace(&mut self.confirmed_count, self.indexed.len());
         self.indexed[shown..].iter().flat_map(|(_, readers)| readers)
     }
@@ -139,7 +143,7 @@ impl<T> Reads<T> {
         self.indexed.iter().flat_map(|(_, readers)| readers)
     }
 
-    pub fn retain(&mut self, mut keep: impl FnMut(&T) -> bool) {
+    pub(crate) fn retain(&mut self, mut keep: impl FnMut(&T) -> bool) {
         self.gathering.retain(&mut keep);
         for batch in self.asked.values_mut() {
             batch.readers.retain(&mut keep);

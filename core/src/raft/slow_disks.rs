@@ -30,13 +30,13 @@ pub(super) struct SlowDisks {
 }
 
 impl SlowDisks {
-    pub fn new(limits: &Limits) -> SlowDisks {
+    pub(super) fn new(limits: &Limits) -> SlowDisks {
         let patience = (limits.request_timeout.as_nanos() / limits.heartbeat.as_nanos()) as usize;
         SlowDisks { patience, handing_over: 0 }
     }
 
     /// The most ticks that a slow disk needs for a log batch, if its member still works.
-    pub fn batch_ticks_max(&self) -> usize {
+    pub(crate) fn batch_ticks_max(&self) -> usize {
         self.patience / 2
     }
 }

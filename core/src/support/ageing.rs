@@ -9,19 +9,19 @@ use crate::time::Instant;
 
 /// Remembers where a sequence ended when the present period began.
 #[derive(Debug)]
-pub struct Ageing<T> {
+pub(crate) struct Ageing<T> {
     period: Duration,
     deadline: Instant,
     end: Option<T>,
 }
 
 impl<T> Ageing<T> {
-    pub fn new(period: Duration) -> Ageing<T> {
+    pub(crate) fn new(period: Duration) -> Ageing<T> {
         Ageing { period, deadline: Instant(0) + period, end: None }
     }
 
     /// When the present period ends.
-    pub fn deadline(&self) -> Instant {
+    pub(crate) fn deadline(&self) -> Instant {
         self.deadline
     }
 

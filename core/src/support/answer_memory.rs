@@ -126,7 +126,7 @@ impl AnswerMemory {
     }
 
     /// An empty buffer that another answer no longer needs.
-    pub fn used_buffer(&self) -> Option<Vec<u8>> {
+    pub(crate) fn used_buffer(&self) -> Option<Vec<u8>> {
         self.buffers().pop()
     }
 

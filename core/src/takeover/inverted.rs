@@ -28,7 +28,7 @@ enum Access {
 
 impl<'a> Inverted<'a> {
     /// The inverted ranges of `op` whose permissions `release` checks.
-    pub fn of(op: &'a Op, release: Release) -> Inverted<'a> {
+    pub(crate) fn of(op: &'a Op, release: Release) -> Inverted<'a> {
         let mut ranges = Inverted::default();
         match op {
             Op::DeleteRange(delete) => ranges.add_delete(delete),
@@ -38,7 +38,7 @@ impl<'a> Inverted<'a> {
         ranges
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
@@ -72,7 +72,7 @@ impl<'a> Inverted<'a> {
     }
 
     /// Whether etcd finds a permission for each range.
-    pub fn are_found(&self, permissions: &[Permission], release: Release) -> bool {
+    pub(crate) fn are_found(&self, permissions: &[Permission], release: Release) -> bool {
         // Since 3.7, the tree orders equal keys by the ends of their ranges.
         let by_end = release >= Release(3, 7, 0);
         let (mut read, mut write) = (Tree::default(), Tree::default());

@@ -23,11 +23,11 @@ pub(super) struct KeyIndex<T> {
 }
 
 impl<T: Ord + Copy> KeyIndex<T> {
-    pub fn new(rng: Rng) -> KeyIndex<T> {
+    pub(super) fn new(rng: Rng) -> KeyIndex<T> {
         KeyIndex { exact: BTreeMap::new(), ranges: IntervalMap::new(rng) }
     }
 
-    pub fn insert(&mut self, keys: &KeyRange, target: T) {
+    pub(super) fn insert(&mut self, keys: &KeyRange, target: T) {
         match stop_of(keys) {
             Some(stop) => self.ranges.insert(&keys.start, &stop, target),
             None => {
@@ -37,7 +37,7 @@ impl<T: Ord + Copy> KeyIndex<T> {
     }
 
     /// Removes a target that was inserted with the same keys.
-    pub fn remove(&mut self, keys: &KeyRange, target: T) {
+    pub(super) fn remove(&mut self, keys: &KeyRange, target: T) {
         if let Some(stop) = stop_of(keys) {
             self.ranges.remove(&keys.start, &stop, target);
         } else if let Some(targets) = self.exact.get_mut(&keys.start) {
@@ -49,7 +49,7 @@ impl<T: Ord + Copy> KeyIndex<T> {
     }
 
     /// Calls `visit` for each target that wants `key`.
-    pub fn find(&self, key: &[u8], visit: &mut dyn FnMut(T)) {
+    pub(super) fn find(&self, key: &[u8], visit: &mut dyn FnMut(T)) {
         if let Some(targets) = self.exact.get(key) {
             targets.iter().for_each(|target| visit(*target));
         }

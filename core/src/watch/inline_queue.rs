@@ -23,14 +23,14 @@ impl<T> Default for InlineQueue<T> {
 }
 
 impl<T> InlineQueue<T> {
-    pub fn push(&mut self, element: T) {
+    pub(super) fn push(&mut self, element: T) {
         match &self.first {
             None => self.first = Some(element),
             Some(_) => self.others.push_back(element),
         }
     }
 
-    pub fn pop(&mut self) -> Option<T> {
+    pub(super) fn pop(&mut self) -> Option<T> {
         let first = self.first.take();
         if !self.others.is_empty() {
             self.first = self.others.pop_front();
@@ -38,30 +38,30 @@ impl<T> InlineQueue<T> {
         first
     }
 
-    pub fn front(&self) -> Option<&T> {
+    pub(super) fn front(&self) -> Option<&T> {
         self.first.as_ref()
     }
 
-    pub fn front_mut(&mut self) -> Option<&mut T> {
+    pub(super) fn front_mut(&mut self) -> Option<&mut T> {
         self.first.as_mut()
     }
 
-    pub fn back_mut(&mut self) -> Option<&mut T> {
+    pub(super) fn back_mut(&mut self) -> Option<&mut T> {
         match self.others.is_empty() {
             true => self.first.as_mut(),
             false => self.others.back_mut(),
         }
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = &T> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &T> {
         self.first.iter().chain(&self.others)
     }
 
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         usize::from(self.first.is_some()) + self.others.len()
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.first.is_none()
     }
 }

@@ -60,11 +60,11 @@ struct Node<T> {
 }
 
 impl<T: Ord + Copy> IntervalMap<T> {
-    pub fn new(rng: Rng) -> IntervalMap<T> {
+    pub(super) fn new(rng: Rng) -> IntervalMap<T> {
         IntervalMap { nodes: Vec::new(), free: Vec::new(), root: None, rng }
     }
 
-    pub fn insert(&mut self, start: &Bytes, stop: &Stop, target: T) {
+    pub(super) fn insert(&mut self, start: &Bytes, stop: &Stop, target: T) {
         if let Some(at) = self.find(start, stop) {
             self.nodes[at as usize].targets.insert(target);
             return;
@@ -75,7 +75,7 @@ impl<T: Ord + Copy> IntervalMap<T> {
         self.root = self.merge(left, right);
     }
 
-    pub fn remove(&mut self, start: &Bytes, stop: &Stop, target: T) {
+    pub(super) fn remove(&mut self, start: &Bytes, stop: &Stop, target: T) {
         let Some(at) = self.find(start, stop) else { return };
         let targets = &mut self.nodes[at as usize].targets;
         targets.remove(&target);
@@ -89,7 +89,7 @@ impl<T: Ord + Copy> IntervalMap<T> {
     }
 
     /// Calls `visit` for each target of each range that contains `key`.
-    pub fn stab(&self, key: &[u8], visit: &mut dyn FnMut(T)) {
+    pub(crate) fn stab(&self, key: &[u8], visit: &mut dyn FnMut(T)) {
         self.stab_below(self.root, key, visit);
     }
 

@@ -67,12 +67,12 @@ impl fmt::Debug for Kept {
 }
 
 impl KeptStates {
-    pub fn new() -> KeptStates {
+    pub(super) fn new() -> KeptStates {
         KeptStates { states: VecDeque::new(), next_check: Instant::NEVER }
     }
 
     /// Keeps a state that has all changes from `first` on, if there is room (law 2).
-    pub fn keep(&mut self, view: SharedView, first: Revision, now: Instant) {
+    pub(super) fn keep(&mut self, view: SharedView, first: Revision, now: Instant) {
         if self.states.len() < STATES_MAX {
             let (last, was_read, until) = (view.mark().revision, false, now + IDLE_MAX);
             self.states.push_back(Kept { view, first, last, was_read, until });
@@ -81,29 +81,29 @@ impl KeptStates {
     }
 
     /// Whether a kept state has the changes of a revision.
-    pub fn has(&self, revision: Revision) -> bool {
+    pub(super) fn has(&self, revision: Revision) -> bool {
         self.states.iter().any(|kept| kept.has(revision))
     }
 
     /// Returns a kept state that has the changes of `revision`, and marks it as read.
-    pub fn read(&mut self, revision: Revision) -> Option<&dyn View> {
+    pub(super) fn read(&mut self, revision: Revision) -> Option<&dyn View> {
         let kept = self.states.iter_mut().find(|kept| kept.has(revision))?;
         kept.was_read = true;
         Some(&*kept.view)
     }
 
     /// The state that [`KeptStates::read`] gives, for a reader that keeps it.
-    pub fn share(&self, revision: Revision) -> Option<SharedView> {
+    pub(super) fn share(&self, revision: Revision) -> Option<SharedView> {
         self.states.iter().find(|kept| kept.has(revision)).map(|kept| kept.view.clone())
     }
 
-    pub fn deadline(&self) -> Instant {
+    pub(super) fn deadline(&self) -> Instant {
         self.next_check
     }
 
     /// Drops the states that are no longer needed, or were idle for too long (law 1). `needed` is
     /// the oldest compacted revision that a watcher must read.
-    pub fn release(&mut self, needed: Option<Revision>, now: Instant) {
+    pub(super) fn release(&mut self, needed: Option<Revision>, now: Instant) {
         let mut is_approached = false;
         self.states.retain_mut(|kept| {
             is_approached |= std::mem::take(&mut kept.was_read);

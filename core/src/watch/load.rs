@@ -127,26 +127,26 @@ pub(super) struct Loads {
 }
 
 impl Loads {
-    pub fn is_waiting(&self) -> bool {
+    pub(super) fn is_waiting(&self) -> bool {
         self.is_waiting
     }
 
     /// The last revision that a poll may read, if `from` is loaded. If the load reached the end of the
     /// store, later revisions count as loaded. Otherwise steady writes would keep a stream behind.
-    pub fn end_from(&self, from: Revision, newest: Revision) -> Option<Revision> {
+    pub(crate) fn end_from(&self, from: Revision, newest: Revision) -> Option<Revision> {
         let loaded = self.loaded.as_ref().filter(|loaded| loaded.contains(&from))?;
         Some(if self.is_cut { newest.min(*loaded.end()) } else { newest })
     }
 
     /// Makes the next poll ask for a new load. Call this when a watcher with `prev_kv` joins,
     /// because the last load did not include its previous pairs.
-    pub fn forget(&mut self) {
+    pub(super) fn forget(&mut self) {
         self.loaded = None;
     }
 
     /// Asks for a load of the past events from `first` on, with the previous pairs of `keys`.
     /// Successive loads grow in size (law 3).
-    pub fn want(
+    pub(super) fn want(
         &mut self,
         stream: WatchStreamId,
         first: Revision,
@@ -168,18 +168,18 @@ impl Loads {
     }
 
     /// Asks for a load that continues a search.
-    pub fn want_search(&mut self, stream: WatchStreamId, search: ChangeSearch) {
+    pub(crate) fn want_search(&mut self, stream: WatchStreamId, search: ChangeSearch) {
         (self.wanted, self.is_waiting) =
             (Some(EventLoad { stream, work: Work::Search(search) }), true);
     }
 
     /// The load that the last poll has asked for.
-    pub fn take_wanted(&mut self) -> Option<EventLoad> {
+    pub(crate) fn take_wanted(&mut self) -> Option<EventLoad> {
         self.wanted.take()
     }
 
     /// Records the end of a load. Returns its search, if the load was a search.
-    pub fn ended(&mut self, load: EventLoad) -> Option<ChangeSearch> {
+    pub(super) fn ended(&mut self, load: EventLoad) -> Option<ChangeSearch> {
         self.is_waiting = false;
         match load.work {
             Work::Search(search) => return Some(search),

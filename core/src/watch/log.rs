@@ -46,13 +46,13 @@ struct Logged {
 
 impl EventLog {
     /// An empty log whose first revision will be `floor`.
-    pub fn new(floor: Revision, bytes_max: usize) -> EventLog {
+    pub(super) fn new(floor: Revision, bytes_max: usize) -> EventLog {
         let previous_bytes = Cell::new(0);
         EventLog { events: VecDeque::new(), first: 0, floor, bytes: 0, bytes_max, previous_bytes }
     }
 
     /// Adds the next event, and returns its sequence number.
-    pub fn push(&mut self, event: Event) -> u64 {
+    pub(super) fn push(&mut self, event: Event) -> u64 {
         self.bytes += event.size();
         self.events.push_back(Logged { event, previous: OnceCell::new() });
         self.first + self.events.len() as u64 - 1
@@ -60,20 +60,20 @@ impl EventLog {
 
     /// Drops the oldest revisions until the log fits into `bytes_max` (law 2). Call this only
     /// between two revisions.
-    pub fn trim(&mut self) {
+    pub(super) fn trim(&mut self) {
         self.drop_while(|log| {
             log.bytes > log.bytes_max || log.previous_bytes.get() > log.bytes_max
         });
     }
 
     /// Drops the revisions before this one. Call this only between two revisions.
-    pub fn drop_before(&mut self, revision: Revision) {
+    pub(crate) fn drop_before(&mut self, revision: Revision) {
         self.drop_while(|log| log.floor < revision);
         self.events.shrink_to(2 * self.events.len());
     }
 
     /// The memory of the events and of the replaced pairs.
-    pub fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         self.bytes + self.previous_bytes.get()
     }
 
@@ -94,7 +94,7 @@ impl EventLog {
     }
 
     /// Drops everything. The next revision will be `floor`.
-    pub fn restart(&mut self, floor: Revision) {
+    pub(super) fn restart(&mut self, floor: Revision) {
         self.first += self.events.len() as u64;
         self.events.clear();
         (self.floor, self.bytes) = (floor, 0);
@@ -102,27 +102,27 @@ impl EventLog {
     }
 
     /// The first revision whose events the log has.
-    pub fn floor(&self) -> Revision {
+    pub(super) fn floor(&self) -> Revision {
         self.floor
     }
 
     /// Whether a reader of the changes from `from` on can use the log. The log is read in whole
     /// revisions.
-    pub fn has_all_from(&self, from: RevSub) -> bool {
+    pub(crate) fn has_all_from(&self, from: RevSub) -> bool {
         from.sub == 0 && from.main >= self.floor()
     }
 
     /// Whether the log still has an event, and so all events after it.
-    pub fn holds(&self, seq: u64) -> bool {
+    pub(super) fn holds(&self, seq: u64) -> bool {
         seq >= self.first
     }
 
-    pub fn get(&self, seq: u64) -> &Event {
+    pub(super) fn get(&self, seq: u64) -> &Event {
         &self.events[(seq - self.first) as usize].event
     }
 
     /// The pair that an event has replaced. Calls `read` only if that pair is not cached yet.
-    pub fn previous(
+    pub(super) fn previous(
         &self,
         seq: u64,
         read: impl FnOnce() -> Result<Bytes, Fault>,
@@ -137,7 +137,7 @@ impl EventLog {
     }
 
     /// The sequence numbers of all events from a revision on; `from` is at least the floor.
-    pub fn since(&self, from: Revision) -> Range<u64> {
+    pub(super) fn since(&self, from: Revision) -> Range<u64> {
         let skipped = self.events.partition_point(|logged| logged.event.at.main < from);
         self.first + skipped as u64..self.first + self.events.len() as u64
     }

@@ -40,7 +40,7 @@ const BATCHES_MAX: usize = 4;
 pub(super) struct ChangeRoom(Arc<AtomicUsize>);
 
 impl ChangeRoom {
-    pub fn new(bytes: usize) -> ChangeRoom {
+    pub(super) fn new(bytes: usize) -> ChangeRoom {
         // A growing list has up to twice the memory of its content.
         ChangeRoom(Arc::new(AtomicUsize::new(bytes / (2 * size_of::<RevSub>()))))
     }
@@ -68,7 +68,7 @@ pub(super) struct OwnChanges {
 
 impl OwnChanges {
     /// The changes from `from` on. Those at the end may be newer than the last revision.
-    pub fn since(&self, from: RevSub) -> &[RevSub] {
+    pub(super) fn since(&self, from: RevSub) -> &[RevSub] {
         &self.changes[self.changes.partition_point(|at| *at < from)..]
     }
 
@@ -106,7 +106,7 @@ pub(super) struct ChangeSearch {
 }
 
 impl ChangeSearch {
-    pub fn new(
+    pub(super) fn new(
         watched: Vec<WatchedKeys>,
         revisions: RangeInclusive<Revision>,
         options: &HubOptions,
@@ -125,7 +125,7 @@ impl ChangeSearch {
     }
 
     /// Continues until the budget is spent. Returns true when the search has ended.
-    pub fn step(&mut self, view: &dyn View, budget: &mut Budget) -> bool {
+    pub(super) fn step(&mut self, view: &dyn View, budget: &mut Budget) -> bool {
         let (mark, revisions) = (view.mark(), &self.found.revisions);
         self.has_given_up |=
             mark.compacted >= *revisions.start() || mark.revision < *revisions.end();
@@ -151,7 +151,7 @@ impl ChangeSearch {
     }
 
     /// The result of a search that has ended. If it gave up, `Err` has the last revision of its range.
-    pub fn into_changes(self) -> Result<OwnChanges, Revision> {
+    pub(crate) fn into_changes(self) -> Result<OwnChanges, Revision> {
         if self.has_given_up { Err(*self.found.revisions.end()) } else { Ok(self.found) }
     }
 

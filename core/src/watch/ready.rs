@@ -26,14 +26,14 @@ pub(super) struct ReadyStreams {
 }
 
 impl ReadyStreams {
-    pub fn push(&mut self, stream: WatchStreamId, reads_past_events: bool) {
+    pub(super) fn push(&mut self, stream: WatchStreamId, reads_past_events: bool) {
         match reads_past_events && (!self.catching_up.is_empty() || self.first.len() >= MANY) {
             true => self.catching_up.push_back(stream),
             false => self.first.push_back(stream),
         }
     }
 
-    pub fn pop(&mut self) -> Option<WatchStreamId> {
+    pub(super) fn pop(&mut self) -> Option<WatchStreamId> {
         self.in_a_row = self.in_a_row.saturating_add(1);
         if self.catching_up.is_empty() || (!self.first.is_empty() && self.in_a_row < PERIOD) {
             return self.first.pop_front();
@@ -42,7 +42,7 @@ impl ReadyStreams {
         self.catching_up.pop_front()
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.first.is_empty() && self.catching_up.is_empty()
     }
 }

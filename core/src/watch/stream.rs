@@ -146,7 +146,7 @@ impl PollContext<'_> {
 }
 
 impl Stream {
-    pub fn new(id: WatchStreamId, tick: Instant, period: Duration, rng: Rng) -> Stream {
+    pub(super) fn new(id: WatchStreamId, tick: Instant, period: Duration, rng: Rng) -> Stream {
         Stream {
             id,
             watchers: Watchers::default(),
@@ -163,19 +163,24 @@ impl Stream {
     }
 
     /// Adds the stream to the queue of streams that have something to send, at most once.
-    pub fn enqueue(&mut self, ready: &mut ReadyStreams) {
+    pub(super) fn enqueue(&mut self, ready: &mut ReadyStreams) {
         if !std::mem::replace(&mut self.is_ready, true) {
             ready.push(self.id, !self.unsynced.is_empty());
         }
     }
 
     /// Records that the stream was taken from the queue of ready streams. Returns false for a stale entry.
-    pub fn dequeue(&mut self) -> bool {
+    pub(crate) fn dequeue(&mut self) -> bool {
         std::mem::take(&mut self.is_ready)
     }
 
     /// Starts a watcher, or refuses to.
-    pub fn create(&mut self, create: WatchCreate, start: Start, routes: &mut KeyIndex<Target>) {
+    pub(super) fn create(
+        &mut self,
+        create: WatchCreate,
+        start: Start,
+        routes: &mut KeyIndex<Target>,
+    ) {
         let Start { mark, announcing, skipped_to } = start;
         let refused = if create.start < 0 {
             Some(Rejection::Compacted.text())
@@ -208,12 +213,12 @@ impl Stream {
         self.control.extend(skipped_to.map(|first| send::compacted(first.max(mark.compacted), id)));
     }
 
-    pub fn refuse(&mut self, reason: &str, mark: Mark) {
+    pub(super) fn refuse(&mut self, reason: &str, mark: Mark) {
         self.control.push_back(send::refusal(mark.revision, reason));
     }
 
     /// Ends a watcher at the client's request. Unknown ids are ignored.
-    pub fn cancel(&mut self, id: i64, mark: Mark, routes: &mut KeyIndex<Target>) {
+    pub(super) fn cancel(&mut self, id: i64, mark: Mark, routes: &mut KeyIndex<Target>) {
         let Some(watcher) = self.watchers.remove(id) else { return };
         self.unregister(id, &watcher, routes);
         let mut canceled = send::control(mark.revision, id);
@@ -223,7 +228,7 @@ impl Stream {
 
     /// Ends the given watcher, or with `None` the one whose past events the last poll could not
     /// read. The client gets the reason.
-    pub fn end_watcher(
+    pub(super) fn end_watcher(
         &mut self,
         id: Option<i64>,
         reason: &str,
@@ -238,7 +243,7 @@ impl Stream {
         }
     }
 
-    pub fn request_progress(&mut self, revision: Revision) {
+    pub(crate) fn request_progress(&mut self, revision: Revision) {
         if self.progress.request(&self.watchers, revision) {
             self.synced.release();
         }
@@ -246,7 +251,7 @@ impl Stream {
 
     /// Queues an event for a synced watcher whose keys it concerns. Returns whether the stream has
     /// something to send now.
-    pub fn offer(
+    pub(super) fn offer(
         &mut self,
         id: i64,
         seq: u64,
@@ -270,7 +275,7 @@ impl Stream {
 
     /// Handles a change of a synced watcher's keys that is not in the event log: the watcher reads
     /// it from the store. Returns whether the watcher wants the change.
-    pub fn miss(
+    pub(super) fn miss(
         &mut self,
         id: i64,
         main: Revision,
@@ -289,7 +294,12 @@ impl Stream {
 
     /// The store has jumped from `old` to `new` without events. Watchers that need events in
     /// between read them from the store.
-    pub fn resynchronise(&mut self, old: Revision, new: Revision, routes: &mut KeyIndex<Target>) {
+    pub(crate) fn resynchronise(
+        &mut self,
+        old: Revision,
+        new: Revision,
+        routes: &mut KeyIndex<Target>,
+    ) {
         let synced = self.watchers.iter().filter(|(_, w)| matches!(w.phase, Phase::Synced(_)));
         let gone: Vec<i64> = synced.filter(|(_, w)| w.next(old) <= new).map(|(id, _)| id).collect();
         for id in gone {
@@ -300,30 +310,30 @@ impl Stream {
 
     /// Protects the watchers that have queued events from compactions, because the event log is
     /// about to be emptied.
-    pub fn spare_queued(&mut self) {
+    pub(crate) fn spare_queued(&mut self) {
         self.synced.with_events(&self.watchers).for_each(|id| self.unsynced.spare(id));
     }
 
     /// The oldest revision that a watcher with protection from compactions needs. `at` is the
     /// current revision.
-    pub fn oldest_spared(&self, at: Revision) -> Option<Revision> {
+    pub(crate) fn oldest_spared(&self, at: Revision) -> Option<Revision> {
         self.unsynced.spared().map(|id| self.watchers[id].next(at)).min()
     }
 
     /// Queues the periodic progress reports. Stops when `control_max` answers are queued.
-    pub fn report_progress(&mut self, revision: Revision, control_max: usize) {
+    pub(super) fn report_progress(&mut self, revision: Revision, control_max: usize) {
         self.progress.report(&mut self.watchers, revision, &mut self.control, control_max);
     }
 
     /// Removes all watchers from the routes, before the stream is dropped.
-    pub fn close(mut self, routes: &mut KeyIndex<Target>) {
+    pub(super) fn close(mut self, routes: &mut KeyIndex<Target>) {
         while let Some((id, watcher)) = self.watchers.pop() {
             self.unregister(id, &watcher, routes);
         }
     }
 
     /// Whether a poll would do something. `at` is the current revision.
-    pub fn has_more(&self, at: Revision) -> bool {
+    pub(super) fn has_more(&self, at: Revision) -> bool {
         !self.control.is_empty()
             || self.synced.has_listed()
             || self.unsynced.large.has_unsent()
@@ -332,70 +342,70 @@ impl Stream {
             || (self.progress.is_requested() && self.unsynced.is_empty())
     }
 
-    pub fn take_wanted_load(&mut self) -> Option<EventLoad> {
+    pub(crate) fn take_wanted_load(&mut self) -> Option<EventLoad> {
         self.unsynced.loads.take_wanted()
     }
 
-    pub fn load_ended(&mut self, load: EventLoad) {
+    pub(crate) fn load_ended(&mut self, load: EventLoad) {
         self.unsynced.load_ended(load);
     }
 
     /// Whether watchers wait for previous pairs.
-    pub fn is_held(&self) -> bool {
+    pub(super) fn is_held(&self) -> bool {
         self.synced.has_held()
     }
 
     /// Lets the watchers that wait for previous pairs try again, after a load has ended.
-    pub fn release(&mut self) {
+    pub(super) fn release(&mut self) {
         self.synced.release();
     }
 
     /// Whether a watcher wants the pairs that its events have replaced.
-    pub fn wants_previous(&self, id: i64) -> bool {
+    pub(crate) fn wants_previous(&self, id: i64) -> bool {
         self.watchers[id].prev_kv
     }
 
     /// The watchers that no compaction has ended, each with its keys.
-    pub fn live_watchers(&self) -> impl Iterator<Item = (i64, &KeyRange)> {
+    pub(crate) fn live_watchers(&self) -> impl Iterator<Item = (i64, &KeyRange)> {
         let live = self.watchers.iter().filter(|(_, it)| !matches!(it.phase, Phase::Compacted));
         live.map(|(id, watcher)| (id, &watcher.keys))
     }
 
     /// Whether there are watchers, and all have got their messages up to `at`, the current revision.
-    pub fn is_drained(&self, at: Revision) -> bool {
+    pub(super) fn is_drained(&self, at: Revision) -> bool {
         !self.has_more(at) && progress::all(&self.watchers, |watcher| watcher.is_drained(at))
     }
 
     /// Number of answers that wait for a poll.
-    pub fn control_len(&self) -> usize {
+    pub(crate) fn control_len(&self) -> usize {
         self.control.len()
     }
 
     /// The approximate memory use of the watchers, and of the unsent answers to their requests.
-    pub fn held_bytes(&self) -> usize {
+    pub(super) fn held_bytes(&self) -> usize {
         self.watchers.bytes() + self.control.len() * size_of::<WatchResponse>()
     }
 
     /// Number of watchers, and how many of them are behind.
-    pub fn counts(&self) -> (usize, usize) {
+    pub(super) fn counts(&self) -> (usize, usize) {
         (self.watchers.len(), self.unsynced.len())
     }
 
     /// The oldest revision that a watcher must still get. `at` is the current revision.
-    pub fn oldest_owed(&self, at: Revision) -> Option<Revision> {
+    pub(crate) fn oldest_owed(&self, at: Revision) -> Option<Revision> {
         let synced = self.synced.first().and_then(|id| self.watchers.get(id));
         let synced = synced.map(|watcher| watcher.next(at));
         self.unsynced.oldest_needed().into_iter().chain(synced).min().filter(|next| *next <= at)
     }
 
     /// The oldest revision from `floor` on that a synced watcher has queued. `at` is the current revision.
-    pub fn oldest_queued(&self, floor: Revision, at: Revision) -> Option<Revision> {
+    pub(crate) fn oldest_queued(&self, floor: Revision, at: Revision) -> Option<Revision> {
         let queued = self.synced.with_events(&self.watchers).map(|id| self.watchers[id].next(at));
         queued.filter(|next| *next >= floor).min()
     }
 
     /// Sends what there is to send, up to the turn's bounds (law 3).
-    pub fn poll(&mut self, turn: &mut PollContext<'_>) -> Result<(), Fault> {
+    pub(super) fn poll(&mut self, turn: &mut PollContext<'_>) -> Result<(), Fault> {
         // A request for progress does not wait for loads of previous pairs. Under steady writes
         // some load is always running, and progress would never be reported.
         turn.loading.take_if(|_| self.progress.is_requested());

@@ -66,7 +66,7 @@ pub(super) struct Queue {
 impl Watcher {
     /// A watcher with the client's options. `revision` is the published revision. `announcing` says
     /// that changes up to `revision` are still being matched to watchers.
-    pub fn new(create: WatchCreate, revision: Revision, announcing: bool) -> Watcher {
+    pub(super) fn new(create: WatchCreate, revision: Revision, announcing: bool) -> Watcher {
         let (start, begun) = match create.start {
             0 if announcing => (revision.next(), revision),
             start => (Revision(start), Revision(start)),
@@ -92,14 +92,14 @@ impl Watcher {
     }
 
     /// Whether a change of a watched key passes the watcher's filters and its start revision.
-    pub fn accepts(&self, at: Revision, delete: bool) -> bool {
+    pub(super) fn accepts(&self, at: Revision, delete: bool) -> bool {
         let filtered = if delete { self.no_delete } else { self.no_put };
         !filtered && at >= self.start
     }
 
     /// A placeholder for the watcher's events from `first` to `last`, within one revision. They get
     /// previous pairs only if that revision is after `compacted`.
-    pub fn unread(&self, (first, last): (RevSub, RevSub), compacted: Revision) -> Unread {
+    pub(super) fn unread(&self, (first, last): (RevSub, RevSub), compacted: Revision) -> Unread {
         let Watcher { no_put, no_delete, fragment, .. } = *self;
         let (keys, prev_kv) = (self.keys.clone(), self.prev_kv && last.main > compacted);
         let wanted = WantedEvents { keys, no_put, no_delete, prev_kv, fragment, next: first, last };
@@ -107,7 +107,7 @@ impl Watcher {
     }
 
     /// The first revision that the watcher has not got. `revision` is the current revision.
-    pub fn next(&self, revision: Revision) -> Revision {
+    pub(super) fn next(&self, revision: Revision) -> Revision {
         match &self.phase {
             Phase::Synced(queue) if !queue.is_empty() => queue.owed,
             Phase::Synced(_) => revision.next().max(self.start),
@@ -117,12 +117,12 @@ impl Watcher {
     }
 
     /// Whether progress up to `revision` can be reported to it, now or once its queue is empty.
-    pub fn is_current(&self, revision: Revision) -> bool {
+    pub(super) fn is_current(&self, revision: Revision) -> bool {
         matches!(self.phase, Phase::Synced(_)) && self.begun <= revision
     }
 
     /// Whether progress up to `revision` can be reported to it now.
-    pub fn is_drained(&self, revision: Revision) -> bool {
+    pub(super) fn is_drained(&self, revision: Revision) -> bool {
         matches!(&self.phase, Phase::Synced(queue) if queue.is_empty()) && self.is_current(revision)
     }
 }
@@ -130,7 +130,7 @@ impl Watcher {
 impl Queue {
     /// Appends an event of `revision`. Returns false if the queue would have more than `runs_max`
     /// runs.
-    pub fn push(&mut self, seq: u64, revision: Revision, runs_max: usize) -> bool {
+    pub(super) fn push(&mut self, seq: u64, revision: Revision, runs_max: usize) -> bool {
         if self.runs.is_empty() {
             self.owed = revision;
         }
@@ -144,12 +144,12 @@ impl Queue {
     }
 
     /// The sequence number of the first event.
-    pub fn front(&self) -> Option<u64> {
+    pub(super) fn front(&self) -> Option<u64> {
         self.runs.front().map(|run| run.start)
     }
 
     /// Removes the first event. If the next one is of another revision, [`Queue::owe`] must follow.
-    pub fn pop(&mut self) {
+    pub(super) fn pop(&mut self) {
         let run = self.runs.front_mut().expect("the caller has seen a front");
         run.start += 1;
         if run.is_empty() {
@@ -158,11 +158,11 @@ impl Queue {
     }
 
     /// Sets the revision of the first event.
-    pub fn owe(&mut self, revision: Revision) {
+    pub(super) fn owe(&mut self, revision: Revision) {
         self.owed = revision;
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.runs.is_empty()
     }
 }

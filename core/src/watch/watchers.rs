@@ -30,7 +30,7 @@ fn bytes_of(watcher: &Watcher) -> usize {
 
 impl Watchers {
     /// Adds a watcher under an unused id.
-    pub fn insert(&mut self, id: i64, watcher: Watcher) {
+    pub(super) fn insert(&mut self, id: i64, watcher: Watcher) {
         self.bytes += bytes_of(&watcher);
         if self.one.is_none() {
             self.one = Some((id, watcher));
@@ -39,48 +39,48 @@ impl Watchers {
         }
     }
 
-    pub fn get(&self, id: i64) -> Option<&Watcher> {
+    pub(super) fn get(&self, id: i64) -> Option<&Watcher> {
         match &self.one {
             Some((one, watcher)) if *one == id => Some(watcher),
             _ => self.others.get(&id),
         }
     }
 
-    pub fn get_mut(&mut self, id: i64) -> Option<&mut Watcher> {
+    pub(super) fn get_mut(&mut self, id: i64) -> Option<&mut Watcher> {
         match &mut self.one {
             Some((one, watcher)) if *one == id => Some(watcher),
             _ => self.others.get_mut(&id),
         }
     }
 
-    pub fn remove(&mut self, id: i64) -> Option<Watcher> {
+    pub(super) fn remove(&mut self, id: i64) -> Option<Watcher> {
         let one = self.one.take_if(|(one, _)| *one == id);
         let removed = one.map(|(_, watcher)| watcher).or_else(|| self.others.remove(&id));
         removed.inspect(|watcher| self.bytes -= bytes_of(watcher))
     }
 
-    pub fn pop(&mut self) -> Option<(i64, Watcher)> {
+    pub(super) fn pop(&mut self) -> Option<(i64, Watcher)> {
         let removed = self.one.take().or_else(|| self.others.pop_first());
         removed.inspect(|(_, watcher)| self.bytes -= bytes_of(watcher))
     }
 
     /// All watchers, in no order.
-    pub fn iter(&self) -> impl Iterator<Item = (i64, &Watcher)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (i64, &Watcher)> {
         let one = self.one.iter().map(|(id, watcher)| (*id, watcher));
         one.chain(self.others.iter().map(|(id, watcher)| (*id, watcher)))
     }
 
-    pub fn iter_mut(&mut self) -> impl Iterator<Item = (i64, &mut Watcher)> {
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (i64, &mut Watcher)> {
         let one = self.one.iter_mut().map(|(id, watcher)| (*id, watcher));
         one.chain(self.others.iter_mut().map(|(id, watcher)| (*id, watcher)))
     }
 
     /// The approximate memory use of all watchers.
-    pub fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         usize::from(self.one.is_some()) + self.others.len()
     }
 }

@@ -24,7 +24,7 @@ use crate::golden::parse::Words;
 
 type Parsed<T> = Result<T, String>;
 
-pub fn op(words: &mut Words<'_>) -> Parsed<AuthOp> {
+pub(crate) fn op(words: &mut Words<'_>) -> Parsed<AuthOp> {
     let name = |words: &mut Words<'_>| words.next().map(name);
     Ok(match words.next()? {
         "enable" => AuthOp::Enable,
@@ -68,7 +68,7 @@ pub fn op(words: &mut Words<'_>) -> Parsed<AuthOp> {
 }
 
 /// Parses an identity: `bob`, `bob@7` (with an auth revision), or `-` (no user).
-pub fn identity(view: &dyn View, word: &str) -> Parsed<Identity> {
+pub(crate) fn identity(view: &dyn View, word: &str) -> Parsed<Identity> {
     let (user, revision) = word.split_once('@').unwrap_or((word, ""));
     if user == "-" {
         return Ok(Identity::default());
@@ -80,7 +80,7 @@ pub fn identity(view: &dyn View, word: &str) -> Parsed<Identity> {
     Ok(Identity { user: bytes(user), auth_revision })
 }
 
-pub fn show(reply: &AuthReply) -> Vec<String> {
+pub(crate) fn show(reply: &AuthReply) -> Vec<String> {
     match reply {
         AuthReply::Done => Vec::new(),
         AuthReply::Status(state) => {
@@ -96,7 +96,7 @@ pub fn show(reply: &AuthReply) -> Vec<String> {
     }
 }
 
-pub fn show_change(change: &TokenChange) -> String {
+pub(crate) fn show_change(change: &TokenChange) -> String {
     match change {
         TokenChange::Assigned { user, token } => format!("  {user} holds {}", text(&token.0)),
         TokenChange::Revoked { user, .. } => format!("  tokens of {user} are void"),

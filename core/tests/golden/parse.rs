@@ -11,28 +11,28 @@ use holdfast_core::api::response::AlarmKind;
 use holdfast_core::id::{LeaseId, MemberId, Revision};
 
 /// Words not yet read.
-pub struct Words<'a>(std::iter::Peekable<std::str::SplitWhitespace<'a>>);
+pub(crate) struct Words<'a>(std::iter::Peekable<std::str::SplitWhitespace<'a>>);
 
 type Parsed<T> = Result<T, String>;
 
 impl<'a> Words<'a> {
-    pub fn new(line: &'a str) -> Words<'a> {
+    pub(crate) fn new(line: &'a str) -> Words<'a> {
         Words(line.split_whitespace().peekable())
     }
 
-    pub fn next(&mut self) -> Parsed<&'a str> {
+    pub(crate) fn next(&mut self) -> Parsed<&'a str> {
         self.0.next().ok_or_else(|| "a word is missing".to_owned())
     }
 
-    pub fn number(&mut self) -> Parsed<i64> {
+    pub(crate) fn number(&mut self) -> Parsed<i64> {
         number(self.next()?)
     }
 
-    pub fn rest(&mut self) -> Vec<String> {
+    pub(crate) fn rest(&mut self) -> Vec<String> {
         self.0.by_ref().map(str::to_owned).collect()
     }
 
-    pub fn end(&mut self) -> Parsed<()> {
+    pub(crate) fn end(&mut self) -> Parsed<()> {
         self.0.next().map_or(Ok(()), |word| Err(format!("`{word}` is not understood")))
     }
 
@@ -49,7 +49,7 @@ impl<'a> Words<'a> {
 }
 
 /// A replicated operation, or `None` when the word is another command.
-pub fn op(word: &str, words: &mut Words<'_>) -> Parsed<Option<Op>> {
+pub(crate) fn op(word: &str, words: &mut Words<'_>) -> Parsed<Option<Op>> {
     Ok(Some(match word {
         "put" => Op::Put(put(words)?),
         "del" => Op::DeleteRange(delete(words)?),
@@ -114,7 +114,7 @@ fn member(word: &str, words: &mut Words<'_>) -> Parsed<Option<Op>> {
     })))
 }
 
-pub fn range(words: &mut Words<'_>) -> Parsed<Range> {
+pub(crate) fn range(words: &mut Words<'_>) -> Parsed<Range> {
     let mut range = Range::of(keys(words)?);
     while let Some(word) = words.option() {
         match word {

@@ -22,7 +22,7 @@ use crate::golden::auth;
 use crate::golden::parse::{self, Words};
 use crate::runner::Printed;
 
-pub struct World {
+pub(crate) struct World {
     machine: Machine,
     store: MemoryStore,
     index: u64,
@@ -32,7 +32,7 @@ pub struct World {
 }
 
 impl World {
-    pub fn new() -> World {
+    pub(crate) fn new() -> World {
         let mut store = MemoryStore::default();
         let members = [1, 2].map(|id| Member {
             id: MemberId(id),
@@ -45,7 +45,7 @@ impl World {
         World { machine: Machine::load(&limits, &store), store, index: 0, limits, who }
     }
 
-    pub fn command(&mut self, line: &str) -> Printed {
+    pub(crate) fn command(&mut self, line: &str) -> Printed {
         if let Some(line) = line.strip_prefix("as ") {
             let (user, line) = line.split_once(' ').ok_or("as whom, and what")?;
             self.who = auth::identity(&self.store, user)?;

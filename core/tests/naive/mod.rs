@@ -14,7 +14,7 @@ use holdfast_core::id::{LeaseId, Position, RevSub, Revision};
 use holdfast_core::store::{Fault, Mark, Record, Row, Table, View, VisitTable};
 
 #[derive(Clone, Debug)]
-pub enum Write {
+pub(crate) enum Write {
     /// Key and value.
     Put(Vec<u8>, Vec<u8>),
     Delete(KeyRange),
@@ -22,19 +22,19 @@ pub enum Write {
 
 /// All changes, and the compacted revision.
 #[derive(Clone)]
-pub struct NaiveStore {
+pub(crate) struct NaiveStore {
     pub history: Vec<(Record, Event)>,
     compacted: Revision,
     index: u64,
 }
 
 impl NaiveStore {
-    pub fn new() -> NaiveStore {
+    pub(crate) fn new() -> NaiveStore {
         NaiveStore { history: Vec::new(), compacted: Revision(-1), index: 0 }
     }
 
     /// Makes the changes as one revision and returns their events; none when nothing changes.
-    pub fn write(&mut self, writes: &[Write]) -> Vec<Event> {
+    pub(crate) fn write(&mut self, writes: &[Write]) -> Vec<Event> {
         let main = self.mark().revision.next();
         self.index += 1;
         let before = self.history.len();
@@ -53,7 +53,7 @@ impl NaiveStore {
 
     /// Compacts up to a revision. After that, reads no longer find the records that etcd would
     /// remove.
-    pub fn compact(&mut self, at: Revision) {
+    pub(crate) fn compact(&mut self, at: Revision) {
         assert!(at > self.compacted && at <= self.mark().revision, "the script compacts sensibly");
         self.index += 1;
         self.compacted = at;

@@ -11,7 +11,7 @@ use holdfast_core::mvcc::state_hash::state_hash;
 use holdfast_core::store::View;
 
 #[derive(Clone)]
-pub struct Member {
+pub(crate) struct Member {
     pub machine: Machine,
     pub store: MemoryStore,
     pub index: u64,
@@ -19,22 +19,22 @@ pub struct Member {
 }
 
 impl Member {
-    pub fn new(limits: Limits) -> Member {
+    pub(crate) fn new(limits: Limits) -> Member {
         let store = MemoryStore::default();
         Member { machine: Machine::load(&limits, &store), store, index: 0, limits }
     }
 
     /// Loads the state machine from the store again.
-    pub fn restart(&mut self) {
+    pub(crate) fn restart(&mut self) {
         self.machine = Machine::load(&self.limits, &self.store);
     }
 
     /// Applies an operation of a client without a user.
-    pub fn apply(&mut self, op: &Op) -> Applied {
+    pub(crate) fn apply(&mut self, op: &Op) -> Applied {
         self.apply_as(&Identity::default(), op)
     }
 
-    pub fn apply_as(&mut self, who: &Identity, op: &Op) -> Applied {
+    pub(crate) fn apply_as(&mut self, who: &Identity, op: &Op) -> Applied {
         self.index += 1;
         let command = Command::new(RequestId::default(), who.clone(), op.clone());
         let at = Position::new(self.index, 1);
@@ -46,7 +46,7 @@ impl Member {
     }
 
     /// Applies an operation in steps that each have this budget. Also returns the number of steps.
-    pub fn apply_in_slices(&mut self, op: &Op, budget: Budget) -> (Applied, usize) {
+    pub(crate) fn apply_in_slices(&mut self, op: &Op, budget: Budget) -> (Applied, usize) {
         self.index += 1;
         let (id, identity) = (RequestId::default(), Identity::default());
         let command = Command::new(id, identity, op.clone());
@@ -65,11 +65,11 @@ impl Member {
         (out, slices)
     }
 
-    pub fn end_entry(&mut self) {
+    pub(crate) fn end_entry(&mut self) {
         self.machine.end_entry(Position::new(self.index, 1), &mut self.store);
     }
 
-    pub fn hash(&self) -> u64 {
+    pub(crate) fn hash(&self) -> u64 {
         state_hash(&self.store).expect("memory does not fail")
     }
 }

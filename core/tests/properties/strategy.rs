@@ -17,7 +17,7 @@ use proptest::prelude::*;
 
 /// The operations between two publications, and the compactions and reads after that.
 #[derive(Clone, Debug)]
-pub struct Turn {
+pub(crate) struct Turn {
     pub ops: Vec<Op>,
     /// The number of physical compaction steps after the publication.
     pub slices: usize,
@@ -27,14 +27,14 @@ pub struct Turn {
     pub read_txn: Txn,
 }
 
-pub fn turn() -> impl Strategy<Value = Turn> {
+pub(crate) fn turn() -> impl Strategy<Value = Turn> {
     let reads = (vec(range(), 3), read_only_txn());
     (vec(op(), 1..8), 0..5usize, any::<bool>(), reads).prop_map(
         |(ops, slices, reclaim, (reads, read_txn))| Turn { ops, slices, reclaim, reads, read_txn },
     )
 }
 
-pub fn op() -> impl Strategy<Value = Op> {
+pub(crate) fn op() -> impl Strategy<Value = Op> {
     let lease = || (0..3i64).prop_map(LeaseId);
     prop_oneof![
         6 => put().prop_map(Op::Put),
@@ -46,7 +46,7 @@ pub fn op() -> impl Strategy<Value = Op> {
     ]
 }
 
-pub fn range() -> impl Strategy<Value = Range> {
+pub(crate) fn range() -> impl Strategy<Value = Range> {
     let order = prop_oneof![
         2 => Just(SortOrder::None),
         1 => Just(SortOrder::Ascend),
@@ -86,7 +86,7 @@ fn told() -> impl Strategy<Value = Op> {
 }
 
 /// Any change of members, for the codec.
-pub fn change() -> impl Strategy<Value = MemberChange> {
+pub(crate) fn change() -> impl Strategy<Value = MemberChange> {
     let urls = vec(".{0,8}", 0..3);
     (0..5, any::<u64>().prop_map(MemberId), urls, any::<bool>(), any::<u64>()).prop_map(
         |(kind, id, peer_urls, is_learner, learners_max)| match kind {
@@ -100,7 +100,7 @@ pub fn change() -> impl Strategy<Value = MemberChange> {
 }
 
 /// Commands with any bytes and lengths, for the codec.
-pub fn command() -> impl Strategy<Value = Command> {
+pub(crate) fn command() -> impl Strategy<Value = Command> {
     let id = (any::<u64>(), any::<u64>(), any::<u64>());
     let identity = (vec(any::<u8>(), 0..5), any::<u64>());
     let publish = (any::<u64>(), ".{0,8}", vec(".{0,8}", 0..3)).prop_map(|(member, name, urls)| {

@@ -12,21 +12,21 @@ use holdfast_core::raft::Boot;
 
 /// A checkpoint or a staged snapshot: a state and its description.
 #[derive(Clone)]
-pub struct Saved {
+pub(crate) struct Saved {
     pub meta: SnapshotMeta,
     pub store: MemoryStore,
 }
 
 /// A snapshot transfer that has not ended.
 #[derive(Clone)]
-pub struct Ship {
+pub(crate) struct Ship {
     pub to: MemberId,
     pub term: Term,
     pub saved: Saved,
 }
 
 #[derive(Clone)]
-pub struct Disk {
+pub(crate) struct Disk {
     pub checkpoint: Saved,
     hard_state: HardState,
     entries: Vec<Entry>,
@@ -47,7 +47,7 @@ pub struct Disk {
 }
 
 impl Disk {
-    pub fn new(checkpoint: Saved) -> Disk {
+    pub(crate) fn new(checkpoint: Saved) -> Disk {
         Disk {
             checkpoint,
             hard_state: HardState::default(),
@@ -68,14 +68,14 @@ impl Disk {
         }
     }
 
-    pub fn write(&mut self, append: Append) {
+    pub(crate) fn write(&mut self, append: Append) {
         let before = self.written.back().map_or(self.last_seq, |append| append.seq);
         assert_eq!(append.seq, before.next(), "batches are numbered without gaps");
         self.written.push_back(append);
     }
 
     /// Flushes all written batches. Returns the last one, if there were any.
-    pub fn sync(&mut self) -> Option<WalSeq> {
+    pub(crate) fn sync(&mut self) -> Option<WalSeq> {
         let synced = self.written.back()?.seq;
         for append in std::mem::take(&mut self.written) {
             if let Some(first) = append.entries.first() {
@@ -90,7 +90,7 @@ impl Disk {
 
     /// A power failure: unflushed batches and all work that was held back are lost. Returns the
     /// number of lost batches.
-    pub fn crash(&mut self) -> usize {
+    pub(crate) fn crash(&mut self) -> usize {
         self.staged.clear();
         self.held_ships.clear();
         self.held_install = None;
@@ -100,7 +100,7 @@ impl Disk {
     }
 
     /// The data that a start reads: the checkpoint, and the entries after it.
-    pub fn boot(&self) -> Boot {
+    pub(crate) fn boot(&self) -> Boot {
         let start = self.checkpoint.meta.at.index;
         let entries = self.entries.iter().filter(|entry| entry.at.index > start).cloned().collect();
         Boot {
@@ -113,34 +113,34 @@ impl Disk {
     }
 
     /// The terms of the log kept on disk. The first entry only supplies the term before the rest.
-    pub fn kept(&self) -> KeptLog {
+    pub(crate) fn kept(&self) -> KeptLog {
         KeptLog { terms: self.entries.iter().map(|entry| entry.at).collect(), batches: Vec::new() }
     }
 
     /// The disk loses the last `count` entries, although it has reported them as durable.
-    pub fn lose(&mut self, count: usize) {
+    pub(crate) fn lose(&mut self, count: usize) {
         self.entries.truncate(self.entries.len() - count);
     }
 
-    pub fn purge(&mut self, upto: Index) {
+    pub(crate) fn purge(&mut self, upto: Index) {
         self.entries.retain(|entry| entry.at.index > upto);
     }
 
-    pub fn fetch(&self, from: Index, below: Index) -> Vec<Entry> {
+    pub(crate) fn fetch(&self, from: Index, below: Index) -> Vec<Entry> {
         let wanted = |entry: &&Entry| entry.at.index >= from && entry.at.index < below;
         self.entries.iter().filter(wanted).cloned().collect()
     }
 
-    pub fn stage(&mut self, saved: Saved) {
+    pub(crate) fn stage(&mut self, saved: Saved) {
         self.staged.insert(saved.meta.at, saved);
     }
 
-    pub fn discard(&mut self, at: Position) {
+    pub(crate) fn discard(&mut self, at: Position) {
         self.staged.remove(&at);
     }
 
     /// The staged snapshot becomes the checkpoint, and the log starts after it, empty.
-    pub fn install(&mut self, meta: &SnapshotMeta, hard_state: HardState) -> MemoryStore {
+    pub(crate) fn install(&mut self, meta: &SnapshotMeta, hard_state: HardState) -> MemoryStore {
         let saved = self.staged.remove(&meta.at).expect("a snapshot is staged before its install");
         self.last_seq = self.written.back().map_or(self.last_seq, |append| append.seq);
         self.written.clear();

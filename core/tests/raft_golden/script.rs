@@ -23,13 +23,13 @@ use crate::runner::Printed;
 
 /// A script's cluster, and its open requests with the commands that have made them.
 #[derive(Default)]
-pub struct Script {
+pub(crate) struct Script {
     world: Option<World>,
     waiting: BTreeMap<RequestId, String>,
 }
 
 impl Script {
-    pub fn command(&mut self, line: &str) -> Printed {
+    pub(crate) fn command(&mut self, line: &str) -> Printed {
         let words: Vec<&str> = line.split_whitespace().collect();
         let (name, rest) = words.split_first().ok_or("an empty command")?;
         if *name == "cluster" {

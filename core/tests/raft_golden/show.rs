@@ -12,7 +12,7 @@ use holdfast_core::node::fact::Fact;
 use holdfast_core::node::output::Effect;
 
 /// Whether scripts print a fact. The other facts are visible in the output of `show`.
-pub fn is_told(fact: &Fact) -> bool {
+pub(crate) fn is_told(fact: &Fact) -> bool {
     match fact {
         Fact::BecameRole { .. }
         | Fact::LeaseExpired { .. }
@@ -57,7 +57,7 @@ pub fn is_told(fact: &Fact) -> bool {
 }
 
 /// The line for an effect, if scripts print it.
-pub fn effect(id: MemberId, effect: &Effect, trace: bool) -> Option<String> {
+pub(crate) fn effect(id: MemberId, effect: &Effect, trace: bool) -> Option<String> {
     match effect {
         Effect::Purge { upto } => Some(format!("{id} purges up to {upto}")),
         Effect::Fetch { from, below, .. } => {
@@ -84,7 +84,7 @@ pub fn effect(id: MemberId, effect: &Effect, trace: bool) -> Option<String> {
     }
 }
 
-pub fn answer(result: &Result<Response, Rejection>) -> String {
+pub(crate) fn answer(result: &Result<Response, Rejection>) -> String {
     match result {
         Err(rejection) => format!("error: {rejection}"),
         Ok(response) => match response.body {
@@ -101,7 +101,7 @@ pub fn answer(result: &Result<Response, Rejection>) -> String {
 }
 
 /// Prints members as `n1 n2 n4(learner)`.
-pub fn membership(members: &[Member]) -> String {
+pub(crate) fn membership(members: &[Member]) -> String {
     let show = |member: &Member| match member.is_learner {
         true => format!("{}(learner)", member.id),
         false => member.id.to_string(),
@@ -109,13 +109,13 @@ pub fn membership(members: &[Member]) -> String {
     members.iter().map(show).collect::<Vec<_>>().join(" ")
 }
 
-pub fn status(status: &Status) -> String {
+pub(crate) fn status(status: &Status) -> String {
     let Status { term, role, commit, last, applied, .. } = status;
     format!("{role:?} {term} log {last} commit {commit} applied {}", applied.index)
 }
 
 /// Prints entries as `3@2 put a=1, put b=2; 4@2 nothing`.
-pub fn entries(entries: &[Entry]) -> String {
+pub(crate) fn entries(entries: &[Entry]) -> String {
     let show = |entry: &Entry| format!("{} {}", entry.at, commands(entry));
     entries.iter().map(show).collect::<Vec<_>>().join("; ")
 }

@@ -35,7 +35,7 @@ const STEP: Duration = Duration::from_millis(10);
 /// Most turns of a member at one moment. If it needs more, the cluster never comes to rest.
 const ROUNDS_MAX: usize = 1000;
 
-pub struct Slot {
+pub(crate) struct Slot {
     /// `None` after a crash.
     pub node: Option<Node>,
     pub store: MemoryStore,
@@ -53,9 +53,9 @@ pub struct Slot {
     birth: u64,
 }
 
-pub type Answer = (RequestId, Result<Response, Rejection>);
+pub(crate) type Answer = (RequestId, Result<Response, Rejection>);
 
-pub struct World {
+pub(crate) struct World {
     pub slots: BTreeMap<MemberId, Slot>,
     pub answers: Vec<Answer>,
     pub trace: bool,
@@ -81,11 +81,11 @@ pub struct World {
 }
 
 impl World {
-    pub fn new(members: u64, limits: Limits, tells: bool) -> World {
+    pub(crate) fn new(members: u64, limits: Limits, tells: bool) -> World {
         World::with_etcds(members, 0, limits, tells)
     }
 
-    pub fn with_etcds(members: u64, etcds: u64, limits: Limits, tells: bool) -> World {
+    pub(crate) fn with_etcds(members: u64, etcds: u64, limits: Limits, tells: bool) -> World {
         let ids: Vec<MemberId> = (1..=members).map(MemberId).collect();
         let genesis: Vec<Member> = ids
             .iter()
@@ -124,12 +124,12 @@ impl World {
     }
 
     /// Time passes on all members.
-    pub fn run(&mut self, duration: Duration) {
+    pub(crate) fn run(&mut self, duration: Duration) {
         self.run_some(duration, |_| true);
     }
 
     /// Time passes on some members only.
-    pub fn run_some(&mut self, duration: Duration, some: impl Fn(MemberId) -> bool) {
+    pub(crate) fn run_some(&mut self, duration: Duration, some: impl Fn(MemberId) -> bool) {
         let mut left = duration;
         while !left.is_zero() {
             for (_, slot) in self.slots.iter_mut().filter(|(id, _)| some(**id)) {
@@ -141,7 +141,7 @@ impl World {
     }
 
     /// Gives the members turns until none has anything to do at this time.
-    pub fn run_until_idle(&mut self) {
+    pub(crate) fn run_until_idle(&mut self) {
         for _ in 0..ROUNDS_MAX {
             let busy: Vec<MemberId> =
                 self.slots.iter().filter(|(_, slot)| slot.is_due()).map(|(id, _)| *id).collect();
@@ -155,7 +155,7 @@ impl World {
         panic!("the cluster does not come to rest: {:#?}", self.lines);
     }
 
-    pub fn turns(&mut self, id: MemberId, count: u64) {
+    pub(crate) fn turns(&mut self, id: MemberId, count: u64) {
         for _ in 0..count {
             self.turn(id);
         }
@@ -163,7 +163,7 @@ impl World {
     }
 
     /// Sends requests to a member. The cluster then works until it is at rest, but no time passes.
-    pub fn ask(&mut self, member: MemberId, asks: Vec<Ask>) -> Vec<RequestId> {
+    pub(crate) fn ask(&mut self, member: MemberId, asks: Vec<Ask>) -> Vec<RequestId> {
         let slot = self.slots.get_mut(&member).expect("a member of the cluster");
         let mut ids = Vec::new();
         for ask in asks {
@@ -180,14 +180,14 @@ impl World {
     }
 
     /// Tells a member whether its disk is full, so that the log cannot grow.
-    pub fn tell_space(&mut self, id: MemberId, full: bool) {
+    pub(crate) fn tell_space(&mut self, id: MemberId, full: bool) {
         let slot = self.slots.get_mut(&id).expect("a member of the cluster");
         slot.inbox.push_back(Input::Space { full });
         self.run_until_idle();
     }
 
     /// Starts a new run of a member from its durable data, and connects it to all others.
-    pub fn start(&mut self, id: MemberId) {
+    pub(crate) fn start(&mut self, id: MemberId) {
         let slot = self.slots.get_mut(&id).expect("a member of the cluster");
         slot.run += 1;
         slot.store = slot.disk.checkpoint.store.clone();
@@ -221,14 +221,14 @@ impl World {
     }
 
     /// Starts a new member, or an old one with a new disk, from the first state of the cluster.
-    pub fn join(&mut self, id: MemberId, birth: u64) {
+    pub(crate) fn join(&mut self, id: MemberId, birth: u64) {
         let now = self.slots.values().map(|slot| slot.now).max().unwrap_or(Instant(0));
         let run = self.slots.get(&id).map_or(0, |slot| slot.run);
         self.slots.insert(id, Slot { run, ..Slot::fresh(&self.genesis, now, birth) });
         self.start(id);
     }
 
-    pub fn crash(&mut self, id: MemberId) -> usize {
+    pub(crate) fn crash(&mut self, id: MemberId) -> usize {
         let slot = self.slots.get_mut(&id).expect("a member of the cluster");
         slot.node = None;
         slot.hold_wake = false;
@@ -238,31 +238,31 @@ impl World {
         lost
     }
 
-    pub fn cut(&mut self, a: MemberId, b: MemberId) {
+    pub(crate) fn cut(&mut self, a: MemberId, b: MemberId) {
         self.cut.extend([(a, b), (b, a)]);
         self.give(a, Input::Disconnected { peer: b });
         self.give(b, Input::Disconnected { peer: a });
         self.run_until_idle();
     }
 
-    pub fn heal(&mut self) {
+    pub(crate) fn heal(&mut self) {
         for (a, b) in std::mem::take(&mut self.cut) {
             self.greet(a, b);
         }
         self.run_until_idle();
     }
 
-    pub fn is_cut(&self, a: MemberId, b: MemberId) -> bool {
+    pub(crate) fn is_cut(&self, a: MemberId, b: MemberId) -> bool {
         self.cut.contains(&(a, b))
     }
 
-    pub fn statuses(&self) -> Vec<(MemberId, Option<Status>)> {
+    pub(crate) fn statuses(&self) -> Vec<(MemberId, Option<Status>)> {
         let status = |slot: &Slot| slot.node.as_ref().map(|node| node.status());
         self.slots.iter().map(|(id, slot)| (*id, status(slot))).collect()
     }
 
     /// Adds a key to a member's data that no log entry has put there.
-    pub fn stray(&mut self, id: MemberId, key: &str, value: &str) {
+    pub(crate) fn stray(&mut self, id: MemberId, key: &str, value: &str) {
         self.is_parted = true;
         let slot = self.slots.get_mut(&id).expect("a member of the cluster");
         let mark = slot.store.mark();
@@ -286,7 +286,7 @@ impl World {
 
     /// Asserts that members with the same applied entries have equal states, unless a script has
     /// made them differ.
-    pub fn assert_equal_states(&self) {
+    pub(crate) fn assert_equal_states(&self) {
         if self.is_parted {
             return;
         }
@@ -301,7 +301,7 @@ impl World {
         }
     }
 
-    pub fn give(&mut self, to: MemberId, mut input: Input) {
+    pub(crate) fn give(&mut self, to: MemberId, mut input: Input) {
         if let Input::Message { message: Message::Raft(message), .. } = &mut input {
             let odd =
                 message.entries.iter_mut().filter(|it| codec::original_of(&it.data).is_some());
@@ -344,7 +344,7 @@ impl World {
     }
 
     /// Tells the other members that the process of `gone` has ended.
-    pub fn refused(&mut self, gone: MemberId) {
+    pub(crate) fn refused(&mut self, gone: MemberId) {
         for id in self.slots.keys().copied().collect::<Vec<_>>() {
             self.give(id, Input::Ended { peer: gone });
         }
@@ -352,13 +352,13 @@ impl World {
     }
 
     /// Makes the member `id` believe that the process of `gone` has ended.
-    pub fn refused_to(&mut self, gone: MemberId, id: MemberId) {
+    pub(crate) fn refused_to(&mut self, gone: MemberId, id: MemberId) {
         self.give(id, Input::Ended { peer: gone });
         self.run_until_idle();
     }
 
     /// A peer refuses a member's connection, because that member was removed.
-    pub fn expel(&mut self, peer: MemberId, removed: MemberId) {
+    pub(crate) fn expel(&mut self, peer: MemberId, removed: MemberId) {
         self.give(removed, Input::Refused { peer, why: PeerRefusal::Removed });
         self.run_until_idle();
     }
@@ -389,7 +389,7 @@ impl World {
     }
 
     /// Tells a member that its driver is idle, so that it may apply entries before their commit.
-    pub fn idle(&mut self, id: MemberId) {
+    pub(crate) fn idle(&mut self, id: MemberId) {
         let mut out = Output::default();
         let slot = self.slots.get_mut(&id).expect("a member of the cluster");
         let Some(node) = slot.node.as_mut() else { return };
@@ -456,7 +456,7 @@ impl World {
     }
 
     /// Flushes the written batches, unless that is held back.
-    pub fn sync(&mut self, id: MemberId) {
+    pub(crate) fn sync(&mut self, id: MemberId) {
         let disk = &mut self.slots.get_mut(&id).expect("a member of the cluster").disk;
         if !disk.hold_sync
             && let Some(seq) = disk.sync()
@@ -469,7 +469,7 @@ impl World {
     }
 
     /// Ends the checkpoint under way, unless it is held back.
-    pub fn checkpoint(&mut self, id: MemberId) {
+    pub(crate) fn checkpoint(&mut self, id: MemberId) {
         let disk = &mut self.slots.get_mut(&id).expect("a member of the cluster").disk;
         let Some(saved) = disk.held_checkpoint.take_if(|_| !disk.hold_checkpoint) else { return };
         if disk.fails_checkpoints {
@@ -481,7 +481,7 @@ impl World {
     }
 
     /// Ends the transfers under way, unless they are held back.
-    pub fn ship(&mut self, id: MemberId) {
+    pub(crate) fn ship(&mut self, id: MemberId) {
         let disk = &mut self.slots.get_mut(&id).expect("a member of the cluster").disk;
         if disk.hold_ship {
             return;
@@ -503,7 +503,7 @@ impl World {
     }
 
     /// Ends the held transfers without success.
-    pub fn fail_ships(&mut self, id: MemberId) {
+    pub(crate) fn fail_ships(&mut self, id: MemberId) {
         let disk = &mut self.slots.get_mut(&id).expect("a member of the cluster").disk;
         for Ship { to, .. } in std::mem::take(&mut disk.held_ships) {
             self.give(id, Input::Shipped { to, complete: false });
@@ -511,7 +511,7 @@ impl World {
     }
 
     /// Makes a staged snapshot the state, unless that is held back.
-    pub fn install(&mut self, id: MemberId) {
+    pub(crate) fn install(&mut self, id: MemberId) {
         let slot = self.slots.get_mut(&id).expect("a member of the cluster");
         if slot.disk.hold_install {
             return;
@@ -525,7 +525,7 @@ impl World {
 
 /// An entry that only an etcd can apply. `is_for_etcd` selects the form that an etcd sees, or else
 /// the form that Holdfast sees.
-pub fn odd_entry(is_for_etcd: bool) -> bytes::Bytes {
+pub(crate) fn odd_entry(is_for_etcd: bool) -> bytes::Bytes {
     let op = if is_for_etcd { TakeoverOp::Nothing } else { TakeoverOp::Unreadable };
     let command = Command::of_etcd(Release::OLDEST, 0, Identity::SYSTEM, Op::Takeover(op));
     codec::encode_with_original(&command, b"odd").expect("it is no transaction")

@@ -13,11 +13,15 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// What a command prints, or why it cannot be understood.
-pub type Printed = Result<Vec<String>, String>;
+pub(crate) type Printed = Result<Vec<String>, String>;
 
 /// Runs every script in `folders` and their subfolders, each with a fresh executor from `new`. Each
 /// folder must contain a script, and there must be at least `least` scripts in total.
-pub fn check<C: FnMut(&str) -> Printed>(folders: &[&str], least: usize, new: impl Fn() -> C) {
+pub(crate) fn check<C: FnMut(&str) -> Printed>(
+    folders: &[&str],
+    least: usize,
+    new: impl Fn() -> C,
+) {
     let update = std::env::var_os("UPDATE").is_some();
     let paths = scripts(folders);
     assert!(paths.len() >= least, "only {} scripts are where they belong", paths.len());

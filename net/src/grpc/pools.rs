@@ -84,7 +84,7 @@ pub(super) struct Pools {
 }
 
 impl Pools {
-    pub fn new(bytes: usize, unsent_bytes: usize) -> Pools {
+    pub(super) fn new(bytes: usize, unsent_bytes: usize) -> Pools {
         Pools {
             bytes,
             unsent_bytes,
@@ -97,14 +97,19 @@ impl Pools {
     }
 
     /// Records a change in the memory that one connection uses.
-    pub fn count(&mut self, before: MemoryUse, now: MemoryUse) {
+    pub(super) fn count(&mut self, before: MemoryUse, now: MemoryUse) {
         self.granted = self.granted - before.granted + now.granted;
         self.unsent = self.unsent - before.unsent + now.unsent;
     }
 
     /// When a connection may read again after `refusals` refused calls. Pauses are staggered,
     /// unless the connection `renews` leases (laws 4 and 5).
-    pub fn pause_after(&mut self, now: Instant, refusals: u32, renews: bool) -> Option<Instant> {
+    pub(super) fn pause_after(
+        &mut self,
+        now: Instant,
+        refusals: u32,
+        renews: bool,
+    ) -> Option<Instant> {
         let own = refusals * if renews { RENEWING_REFUSAL_TIME } else { REFUSAL_TIME };
         if own < PAUSE_MIN {
             return None;
@@ -118,31 +123,31 @@ impl Pools {
 
     /// A connection asks for no further grant of memory while its incomplete requests have this
     /// many bytes.
-    pub fn incomplete_max(&self) -> usize {
+    pub(crate) fn incomplete_max(&self) -> usize {
         self.bytes / 4
     }
 
-    pub fn want(&mut self, connection: u64, request: LargeRequest) -> Ticket {
+    pub(super) fn want(&mut self, connection: u64, request: LargeRequest) -> Ticket {
         self.waiting.push((connection, ()), request.bytes as u64, (connection, request))
     }
 
     /// Removes an ended request from the queue, so it does not use up its connection's share.
-    pub fn withdraw(&mut self, ticket: Ticket) {
+    pub(super) fn withdraw(&mut self, ticket: Ticket) {
         self.waiting.remove(ticket);
     }
 
     /// The next large request whose client may send the rest, with its connection.
-    pub fn next_grant(&mut self) -> Option<(u64, LargeRequest)> {
+    pub(crate) fn next_grant(&mut self) -> Option<(u64, LargeRequest)> {
         (!self.is_full()).then(|| self.waiting.pop())?
     }
 
-    pub fn is_full(&self) -> bool {
+    pub(super) fn is_full(&self) -> bool {
         self.granted >= self.bytes
     }
 
     /// The most bytes that the services may send at a time on each of `streams` streams. `None` (no
     /// limit) while the pool for unsent messages has room.
-    pub fn message_max(&self, streams: usize) -> Option<usize> {
+    pub(crate) fn message_max(&self, streams: usize) -> Option<usize> {
         let is_full = self.unsent >= self.unsent_bytes;
         is_full.then(|| (self.unsent_bytes / streams.max(1)).max(MESSAGE_MIN))
     }

@@ -297,7 +297,7 @@ impl Connection {
         self.is_resumable()
     }
 
-    pub fn is_resumable(&self) -> bool {
+    pub(crate) fn is_resumable(&self) -> bool {
         let streams = !self.resumable.is_empty() || !self.packing.is_empty() || self.can_unpark();
         self.can_handle_rest() || streams
     }
@@ -318,7 +318,11 @@ impl Connection {
 
     /// Fills `slices` with the next parts of the output, at most `bytes` bytes. Returns the number
     /// of filled slices.
-    pub fn output_slices<'a>(&'a self, slices: &mut [IoSlice<'a>], mut bytes: usize) -> usize {
+    pub(crate) fn output_slices<'a>(
+        &'a self,
+        slices: &mut [IoSlice<'a>],
+        mut bytes: usize,
+    ) -> usize {
         let parts = self.out.parts().map_while(|part| {
             let part = &part[..part.len().min(bytes)];
             bytes -= part.len();
@@ -350,7 +354,7 @@ impl Connection {
 
     /// Whether to read from the socket. While a client does not take its answers, nothing is read
     /// from it.
-    pub fn wants_input(&self) -> bool {
+    pub(crate) fn wants_input(&self) -> bool {
         self.end.is_none() && self.out.has_room() && self.rest.is_empty() && !self.is_paused()
     }
 

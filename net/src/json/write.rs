@@ -30,13 +30,13 @@ pub(super) struct Object {
 }
 
 impl Object {
-    pub fn open(out: &mut Vec<u8>) -> Object {
+    pub(super) fn open(out: &mut Vec<u8>) -> Object {
         out.push(b'{');
         Object { has_fields: false, list: None }
     }
 
     /// Converts the first field of `message`, and advances `message` past it.
-    pub fn take_field(
+    pub(crate) fn take_field(
         &mut self,
         kind: &MessageDescriptor,
         message: &mut &[u8],
@@ -55,7 +55,7 @@ impl Object {
     }
 
     /// Writes what comes before the next value of a field.
-    pub fn begin_value(&mut self, field: &FieldDescriptor, out: &mut Vec<u8>) {
+    pub(super) fn begin_value(&mut self, field: &FieldDescriptor, out: &mut Vec<u8>) {
         if self.list == Some(field.number()) {
             return out.push(b',');
         }
@@ -73,7 +73,7 @@ impl Object {
         }
     }
 
-    pub fn close(self, out: &mut Vec<u8>) {
+    pub(super) fn close(self, out: &mut Vec<u8>) {
         if self.list.is_some() {
             out.push(b']');
         }

@@ -16,7 +16,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 pub const MAGIC: [u8; 4] = [0xF5, b'H', b'F', b'P'];
 
 /// The version of the frame format. The version of the payloads is agreed on in the handshake.
-pub const FRAMING: u8 = 1;
+pub(crate) const FRAMING: u8 = 1;
 
 pub const HEADER: usize = 16;
 
@@ -220,7 +220,7 @@ impl fmt::Display for FrameError {
 impl std::error::Error for FrameError {}
 
 /// Writes a frame whose payload `fill` appends.
-pub fn write_frame(kind: Kind, out: &mut BytesMut, fill: impl FnOnce(&mut BytesMut)) {
+pub(crate) fn write_frame(kind: Kind, out: &mut BytesMut, fill: impl FnOnce(&mut BytesMut)) {
     let start = out.len();
     out.put_slice(&MAGIC);
     out.put_u8(FRAMING);
@@ -252,7 +252,7 @@ impl FrameReader {
     }
 
     /// Changes the size limit for the following frames.
-    pub fn set_max(&mut self, frame_max: usize) {
+    pub(crate) fn set_max(&mut self, frame_max: usize) {
         self.frame_max = frame_max;
     }
 

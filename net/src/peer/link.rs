@@ -578,7 +578,7 @@ pub(super) struct Greeting {
 
 impl Greeting {
     /// Reads a Hello. Later protocols may append fields, so further bytes are not an error.
-    pub fn read(frame: &Frame) -> Result<Greeting, FrameError> {
+    pub(super) fn read(frame: &Frame) -> Result<Greeting, FrameError> {
         let mut fields = Fields::of(frame);
         let (oldest, newest) = (fields.u16()?, fields.u16()?);
         Ok(Greeting {

@@ -4,7 +4,7 @@
 //! encoding of its messages. If calls were compiled for each method, they would be a third of the
 //! server's code and of the build time of its tests.
 //!
-//! Worked example: `KvClient::from(Stub::new(channel).with_metadata(token)).put(PutRequest { .. })`
+//! Worked example: `KvClient::from(Stub::new(channel)).put(PutRequest { .. })`
 //! calls `unary("/etcdserverpb.KV/Put", ..)`.
 
 use std::future::Future;
@@ -17,7 +17,6 @@ use tonic::client::Grpc;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::codegen::tokio_stream::{self, Stream, StreamExt};
-use tonic::metadata::{KeyAndValueRef, MetadataMap};
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
@@ -37,7 +36,6 @@ impl<Q, A> Rpc<Q, A> {
 #[derive(Clone, Debug)]
 pub struct Stub {
     grpc: Grpc<Channel>,
-    metadata: MetadataMap,
 }
 
 /// The future of a call.
@@ -48,18 +46,14 @@ impl Stub {
     /// Creates a stub for this channel. Answers may have any size.
     pub fn new(channel: Channel) -> Stub {
         let grpc = Grpc::new(channel).max_decoding_message_size(usize::MAX);
-        Stub { grpc, metadata: MetadataMap::new() }
-    }
-
-    pub fn with_metadata(self, metadata: MetadataMap) -> Stub {
-        Stub { metadata, ..self }
+        Stub { grpc }
     }
 
     /// Sets the largest sizes of requests and answers in bytes. A call that exceeds one of them
     /// fails.
     pub fn with_limits(self, request: usize, answer: usize) -> Stub {
         let grpc = self.grpc.max_encoding_message_size(request).max_decoding_message_size(answer);
-        Stub { grpc, ..self }
+        Stub { grpc }
     }
 
     pub async fn unary<Q: Message, A: Message + Default>(
@@ -99,7 +93,7 @@ impl Stub {
     }
 
     fn ask(&self, path: &'static str, request: Request<Bytes>) -> Answer<Bytes> {
-        let (mut grpc, request) = self.prepare(request);
+        let mut grpc = self.grpc.clone();
         Box::pin(async move {
             ready(&mut grpc).await?;
             grpc.unary(request, PathAndQuery::from_static(path), Raw).await
@@ -111,25 +105,11 @@ impl Stub {
         path: &'static str,
         request: Request<Messages>,
     ) -> Answer<tonic::Streaming<Bytes>> {
-        let (mut grpc, request) = self.prepare(request);
+        let mut grpc = self.grpc.clone();
         Box::pin(async move {
             ready(&mut grpc).await?;
             grpc.streaming(request, PathAndQuery::from_static(path), Raw).await
         })
-    }
-
-    fn prepare<T>(&self, mut request: Request<T>) -> (Grpc<Channel>, Request<T>) {
-        for pair in self.metadata.iter() {
-            match pair {
-                KeyAndValueRef::Ascii(key, value) => {
-                    request.metadata_mut().insert(key, value.clone());
-                }
-                KeyAndValueRef::Binary(key, value) => {
-                    request.metadata_mut().insert_bin(key, value.clone());
-                }
-            }
-        }
-        (self.grpc.clone(), request)
     }
 }
 

@@ -19,11 +19,11 @@ use http::{HeaderMap, Request};
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
 use tokio::task::JoinHandle;
 
-pub const PUT: &str = "/etcdserverpb.KV/Put";
-pub const RANGE: &str = "/etcdserverpb.KV/Range";
-pub const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
+pub(super) const PUT: &str = "/etcdserverpb.KV/Put";
+pub(super) const RANGE: &str = "/etcdserverpb.KV/Range";
+pub(super) const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 
-pub struct Clock(pub tokio::time::Instant);
+pub(super) struct Clock(pub tokio::time::Instant);
 
 impl Timer for Clock {
     fn now(&self) -> Instant {
@@ -35,7 +35,7 @@ impl Timer for Clock {
     }
 }
 
-pub struct Script {
+pub(super) struct Script {
     streams: Rc<Streams>,
     pub events: Vec<FromClient>,
     /// The number of events in each batch.
@@ -47,12 +47,12 @@ pub struct Script {
 }
 
 impl Script {
-    pub fn cancelled(&self) -> usize {
+    pub(super) fn cancelled(&self) -> usize {
         self.events.iter().filter(|event| matches!(event, FromClient::Cancelled { .. })).count()
     }
 
     /// Answers the waiting calls of `Range`.
-    pub fn release(&mut self) {
+    pub(super) fn release(&mut self) {
         for stream in self.held.drain(..) {
             self.streams.reply(Reply::Message { stream, message: "late".into(), last: true });
         }
@@ -142,25 +142,28 @@ impl Services for Script {
 }
 
 /// A server with one connection.
-pub struct World {
+pub(super) struct World {
     pub script: Rc<RefCell<Script>>,
     pub streams: Rc<Streams>,
     pub server: JoinHandle<Result<(), ServeError>>,
 }
 
 /// Starts a server. Returns the client's end of its connection.
-pub fn start(change: impl FnOnce(&mut GrpcOptions)) -> (World, DuplexStream) {
+pub(super) fn start(change: impl FnOnce(&mut GrpcOptions)) -> (World, DuplexStream) {
     start_wide(256 << 10, change)
 }
 
 /// Like `start`, over a connection that buffers at most `pipe` bytes.
-pub fn start_wide(pipe: usize, change: impl FnOnce(&mut GrpcOptions)) -> (World, DuplexStream) {
+pub(super) fn start_wide(
+    pipe: usize,
+    change: impl FnOnce(&mut GrpcOptions),
+) -> (World, DuplexStream) {
     let (client, server) = tokio::io::duplex(pipe);
     (start_on(server, change), client)
 }
 
 /// Like `start`, on any connection.
-pub fn start_on(
+pub(super) fn start_on(
     io: impl AsyncRead + AsyncWrite + Unpin + 'static,
     change: impl FnOnce(&mut GrpcOptions),
 ) -> World {
@@ -183,7 +186,7 @@ pub fn start_on(
 }
 
 /// An HTTP/2 client on the other end.
-pub async fn client(io: DuplexStream) -> SendRequest<Bytes> {
+pub(super) async fn client(io: DuplexStream) -> SendRequest<Bytes> {
     let (sender, connection) = h2::client::Builder::new()
         .initial_max_send_streams(1000)
         // The client must remember the streams that it has reset, or it would not ignore the
@@ -204,18 +207,20 @@ pub async fn client(io: DuplexStream) -> SendRequest<Bytes> {
 }
 
 /// A server with default options, and a connected client.
-pub async fn connected() -> (World, SendRequest<Bytes>) {
+pub(super) async fn connected() -> (World, SendRequest<Bytes>) {
     connected_with(|_| {}).await
 }
 
 /// Like [`connected`], with other options.
-pub async fn connected_with(change: impl FnOnce(&mut GrpcOptions)) -> (World, SendRequest<Bytes>) {
+pub(super) async fn connected_with(
+    change: impl FnOnce(&mut GrpcOptions),
+) -> (World, SendRequest<Bytes>) {
     let (world, io) = start(change);
     (world, client(io).await)
 }
 
 /// Like [`connected`], but the client's window has no room for answers.
-pub async fn connected_without_room() -> (World, SendRequest<Bytes>) {
+pub(super) async fn connected_without_room() -> (World, SendRequest<Bytes>) {
     let (world, io) = start(|_| {});
     let mut builder = h2::client::Builder::new();
     let handshake = builder.initial_window_size(0).handshake(io).await;
@@ -225,7 +230,7 @@ pub async fn connected_without_room() -> (World, SendRequest<Bytes>) {
 }
 
 /// Adds gRPC's prefix to a message.
-pub fn framed(message: &[u8]) -> Bytes {
+pub(super) fn framed(message: &[u8]) -> Bytes {
     let mut out = BytesMut::new();
     out.put_u8(0);
     out.put_u32(message.len() as u32);
@@ -233,7 +238,7 @@ pub fn framed(message: &[u8]) -> Bytes {
     out.freeze()
 }
 
-pub fn request(path: &str, headers: &[(&str, &str)]) -> Request<()> {
+pub(super) fn request(path: &str, headers: &[(&str, &str)]) -> Request<()> {
     let uri = format!("http://server{path}");
     let mut request =
         Request::post(uri).header("content-type", "application/grpc").header("te", "trailers");
@@ -243,7 +248,7 @@ pub fn request(path: &str, headers: &[(&str, &str)]) -> Request<()> {
     request.body(()).expect("a legal request")
 }
 
-pub fn open(
+pub(super) fn open(
     sender: &mut SendRequest<Bytes>,
     path: &str,
     headers: &[(&str, &str)],
@@ -252,7 +257,7 @@ pub fn open(
 }
 
 /// Begins a unary call, and sends its only message.
-pub fn ask(
+pub(super) fn ask(
     sender: &mut SendRequest<Bytes>,
     path: &str,
     headers: &[(&str, &str)],
@@ -264,14 +269,14 @@ pub fn ask(
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub struct Answer {
+pub(super) struct Answer {
     pub http: u16,
     pub body: Vec<u8>,
     pub code: i32,
     pub message: String,
 }
 
-pub async fn answer(response: ResponseFuture) -> Answer {
+pub(super) async fn answer(response: ResponseFuture) -> Answer {
     let response = response.await.expect("an answer comes");
     let (head, mut recv) = response.into_parts();
     let mut body = Vec::new();
@@ -284,19 +289,19 @@ pub async fn answer(response: ResponseFuture) -> Answer {
     Answer { http: head.status.as_u16(), body, code, message }
 }
 
-pub async fn next_data(recv: &mut RecvStream) -> Option<Bytes> {
+pub(super) async fn next_data(recv: &mut RecvStream) -> Option<Bytes> {
     let data = recv.data().await?.expect("the stream is good");
     recv.flow_control().release_capacity(data.len()).expect("it was received");
     Some(data)
 }
 
-pub fn outcome(headers: &HeaderMap) -> (i32, String) {
+pub(super) fn outcome(headers: &HeaderMap) -> (i32, String) {
     let text = |name| headers.get(name).map_or("", |value| value.to_str().expect("ASCII"));
     (text("grpc-status").parse().unwrap_or(-1), text("grpc-message").to_string())
 }
 
 /// Makes a unary call, and waits for the answer.
-pub async fn unary(
+pub(super) async fn unary(
     sender: &mut SendRequest<Bytes>,
     path: &str,
     headers: &[(&str, &str)],
@@ -306,14 +311,14 @@ pub async fn unary(
 }
 
 /// Lets the other tasks run until they have nothing left to do.
-pub async fn run_until_idle() {
+pub(super) async fn run_until_idle() {
     for _ in 0..50 {
         tokio::task::yield_now().await;
     }
 }
 
 /// Runs a test on one thread. The clock advances when all tasks wait for it.
-pub fn run(test: impl Future<Output = ()>) {
+pub(super) fn run(test: impl Future<Output = ()>) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .start_paused(true)

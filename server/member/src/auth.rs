@@ -123,4 +123,4 @@ pub const SIMPLE_TTL: Duration = Duration::from_secs(300);
 
 /// The longest password in bytes. bcrypt ignores all further bytes, and etcd hashes no longer
 /// password.
-pub const PASSWORD_BYTES_MAX: usize = 72;
+pub(crate) const PASSWORD_BYTES_MAX: usize = 72;

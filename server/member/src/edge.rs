@@ -207,7 +207,7 @@ impl Edge {
 
     /// Asks the node to hand over its leadership and to save the applied state. Nobody waits for
     /// the answer.
-    pub fn transfer_leadership(&mut self, now: Instant, inbox: &mut Vec<DriverInput>) {
+    pub(crate) fn transfer_leadership(&mut self, now: Instant, inbox: &mut Vec<DriverInput>) {
         self.tick(now);
         self.calls.requests.send_unawaited(Identity::default(), Ask::TransferLeadership, inbox);
     }
@@ -407,7 +407,7 @@ impl Edge {
     }
 
     /// The rest of this turn's budget for watches and for other long streams.
-    pub fn stream_budget(&mut self) -> &mut Budget {
+    pub(crate) fn stream_budget(&mut self) -> &mut Budget {
         self.calls.stream_budget()
     }
 
@@ -481,7 +481,7 @@ impl Edge {
         self.inspection.take_conclusion()
     }
 
-    pub fn take_warnings(&mut self) -> Vec<String> {
+    pub(crate) fn take_warnings(&mut self) -> Vec<String> {
         self.inspection.take_warnings()
     }
 }
@@ -545,7 +545,7 @@ impl Edge {
         self.calls.requests.times_of(call)
     }
 
-    pub fn answers_waiting(&self) -> usize {
+    pub(crate) fn answers_waiting(&self) -> usize {
         self.calls.answers_len()
     }
 
@@ -567,7 +567,7 @@ impl Edge {
     }
 
     /// Wakes this edge from other threads. `None` if there must be no other threads.
-    pub fn thread_wake(&self) -> Option<ThreadWake> {
+    pub(crate) fn thread_wake(&self) -> Option<ThreadWake> {
         self.wake.clone()
     }
 

@@ -47,7 +47,7 @@ pub fn member_id<'a>(peer_urls: impl IntoIterator<Item = &'a str>, token: &str) 
 
 /// The id of a member that is added with these peer URLs now. As in etcd, the seconds since 1970
 /// take the place of the cluster's token.
-pub fn added_member_id(peer_urls: &[String]) -> MemberId {
+pub(crate) fn added_member_id(peer_urls: &[String]) -> MemberId {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     let seconds = since.map_or(0, |since| since.as_secs());
     member_id(peer_urls.iter().map(String::as_str), &seconds.to_string())

@@ -200,7 +200,7 @@ impl Peers {
     }
 
     /// Changes the introduction that this member sends on new connections.
-    pub fn set_hello(&self, hello: PeerHello) {
+    pub(crate) fn set_hello(&self, hello: PeerHello) {
         self.local.borrow_mut().hello = hello;
     }
 
@@ -265,7 +265,7 @@ impl Peers {
 
     /// Counts a message that this member sends to a peer about a snapshot, in either direction. If
     /// the message confirms that a snapshot is complete here, logs that.
-    pub fn count_sent_transfer(&self, now: Instant, to: MemberId, transfer: &Transfer) {
+    pub(crate) fn count_sent_transfer(&self, now: Instant, to: MemberId, transfer: &Transfer) {
         if let Some(queue) = self.queues.borrow().get(&to)
             && let Some(shipped) = queue.tally.told(now, transfer)
         {
@@ -320,7 +320,7 @@ impl Peers {
     }
 
     /// Serves a connection that the other end has dialled, until it breaks or falls silent.
-    pub async fn listen_to<R: Runtime>(
+    pub(crate) async fn listen_to<R: Runtime>(
         self: &Rc<Peers>,
         runtime: &R,
         stream: impl AsyncRead + AsyncWrite + Unpin,

@@ -64,7 +64,7 @@ pub(crate) struct Stuck;
 thread_local!(static VERDICT: OnceCell<Arc<SetOnce<Option<Failure>>>> = const { OnceCell::new() });
 
 impl Plan {
-    pub fn run(&self) -> Result<Run, Stuck> {
+    pub(crate) fn run(&self) -> Result<Run, Stuck> {
         install_hook();
         let (has_waited, (report, reported)) = (Arc::new(AtomicBool::new(false)), channel());
         let (plan, waits) = (self.clone(), has_waited.clone());
@@ -153,7 +153,7 @@ impl Failure {
     }
 
     /// The backtrace, if `RUST_BACKTRACE` has asked for one.
-    pub fn backtrace(&self) -> Option<&Backtrace> {
+    pub(crate) fn backtrace(&self) -> Option<&Backtrace> {
         Some(&*self.backtrace).filter(|it| it.status() == BacktraceStatus::Captured)
     }
 }

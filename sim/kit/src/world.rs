@@ -54,7 +54,7 @@ pub(crate) struct World {
 
 impl World {
     /// Creates the world of this thread. It needs the runtime's clock.
-    pub fn enter(seed: u64) -> Rc<World> {
+    pub(crate) fn enter(seed: u64) -> Rc<World> {
         let (rng, began) = (Rng::new(seed), Instant::now());
         let world = Rc::new(World {
             seed,
@@ -70,29 +70,29 @@ impl World {
         world
     }
 
-    pub fn record(&self) -> RefMut<'_, Record> {
+    pub(crate) fn record(&self) -> RefMut<'_, Record> {
         self.record.borrow_mut()
     }
 
     /// Whether the test has exceeded its time limit. The seed's faults can keep a correct program
     /// waiting, so their time does not count.
-    pub fn is_overdue(&self) -> bool {
+    pub(crate) fn is_overdue(&self) -> bool {
         self.began.elapsed().saturating_sub(self.player.total.get()) >= self.time_limit.get()
     }
 
-    pub fn add_process(&self) -> usize {
+    pub(crate) fn add_process(&self) -> usize {
         let mut processes = self.processes.borrow_mut();
         tokio::task::spawn_local(faults::record_traps(processes.len()));
         processes.push(Rc::new(ProcessState::new()));
         processes.len() - 1
     }
 
-    pub fn process(&self, index: usize) -> Rc<ProcessState> {
+    pub(crate) fn process(&self, index: usize) -> Rc<ProcessState> {
         self.processes.borrow().get(index).expect("a process belongs to one run").clone()
     }
 
     /// The first process that still has a half-open connection.
-    pub fn half_open(&self) -> Option<usize> {
+    pub(crate) fn half_open(&self) -> Option<usize> {
         self.processes.borrow().iter().position(|process| process.relay.has_half_open())
     }
 }

@@ -21,7 +21,7 @@ pub(crate) struct Certificates {
 }
 
 impl Certificates {
-    pub fn for_addresses(addresses: impl Iterator<Item = IpAddr>) -> Certificates {
+    pub(crate) fn for_addresses(addresses: impl Iterator<Item = IpAddr>) -> Certificates {
         let key = || KeyPair::generate_for(&PKCS_ED25519).expect("a key can be made");
         let params = |name: &str, serial: u8| {
             let mut params = CertificateParams::default();

@@ -37,7 +37,7 @@ pub(crate) struct User {
 
 impl User {
     /// The present user of a client. Client 0 is root.
-    pub fn of(world: &World, client: usize) -> User {
+    pub(crate) fn of(world: &World, client: usize) -> User {
         let clients = world.clients.borrow();
         let Some(account) = &clients[client].account else { return User::default() };
         let by = account.credential();
@@ -133,7 +133,12 @@ pub(crate) struct Call {
 
 impl Call {
     /// Sends the request, waits for its outcome, and shows both to the checkers.
-    pub async fn make(self, world: &World, channel: &Channel, query: Query) -> (OpId, Answered) {
+    pub(crate) async fn make(
+        self,
+        world: &World,
+        channel: &Channel,
+        query: Query,
+    ) -> (OpId, Answered) {
         let (invoked, steps_before) = (truth(), world.model().steps().len());
         let op = world.verifier.borrow_mut().invoke(Record {
             client: self.client,
@@ -179,7 +184,7 @@ impl Call {
         (op, answered)
     }
 
-    pub async fn exchange(
+    pub(crate) async fn exchange(
         &self,
         world: &World,
         channel: &Channel,

@@ -51,7 +51,7 @@ pub(crate) struct Firewall {
 }
 
 impl Firewall {
-    pub fn draw(rng: &mut Rng) -> Firewall {
+    pub(crate) fn draw(rng: &mut Rng) -> Firewall {
         Firewall { is_inbound: rng.chance(60), is_silent: rng.chance(50) }
     }
 }
@@ -77,12 +77,12 @@ struct End {
 }
 
 impl Network {
-    pub fn add_node(&self, address: IpAddr, node: NodeId) {
+    pub(crate) fn add_node(&self, address: IpAddr, node: NodeId) {
         self.0.borrow_mut().nodes.insert(address, node);
     }
 
     /// Cuts links, or takes back one cut of each.
-    pub fn set_cut(&self, links: &[(IpAddr, IpAddr)], is_cut: bool) {
+    pub(crate) fn set_cut(&self, links: &[(IpAddr, IpAddr)], is_cut: bool) {
         let Links { nodes, cuts, .. } = &mut *self.0.borrow_mut();
         for (from, to) in links {
             let count = cuts.entry((*from, *to)).or_default();
@@ -95,24 +95,24 @@ impl Network {
     }
 
     /// Raises a firewall, and resets the connections between its machine and the other members.
-    pub fn raise(&self, machine: IpAddr, firewall: Firewall) {
+    pub(crate) fn raise(&self, machine: IpAddr, firewall: Firewall) {
         self.0.borrow_mut().firewalls.push((machine, firewall));
         self.reset_peers(machine);
     }
 
     /// Takes back one [`Network::raise`].
-    pub fn lower(&self, machine: IpAddr, firewall: Firewall) {
+    pub(crate) fn lower(&self, machine: IpAddr, firewall: Firewall) {
         let firewalls = &mut self.0.borrow_mut().firewalls;
         let place = firewalls.iter().position(|one| *one == (machine, firewall));
         firewalls.remove(place.expect("it was raised"));
     }
 
     /// Resets the connections between a machine and the other members.
-    pub fn reset_peers(&self, machine: IpAddr) {
+    pub(crate) fn reset_peers(&self, machine: IpAddr) {
         self.reset(|own, remote| own == machine && self.0.borrow().nodes.contains_key(&remote));
     }
 
-    pub fn set_power(&self, machine: IpAddr, is_on: bool) {
+    pub(crate) fn set_power(&self, machine: IpAddr, is_on: bool) {
         let has_changed = match is_on {
             true => self.0.borrow_mut().without_power.remove(&machine),
             false => self.0.borrow_mut().without_power.insert(machine),
@@ -126,7 +126,7 @@ impl Network {
         }
     }
 
-    pub fn reset(&self, is_hit: impl Fn(IpAddr, IpAddr) -> bool) {
+    pub(crate) fn reset(&self, is_hit: impl Fn(IpAddr, IpAddr) -> bool) {
         self.change(|end| drop(end.stream.take_if(|_| is_hit(end.own, end.remote.ip()))));
     }
 
@@ -140,7 +140,7 @@ impl Network {
     }
 
     /// Connects to `host:port`.
-    pub async fn dial(&self, own: IpAddr, address: &str) -> io::Result<Stream> {
+    pub(crate) async fn dial(&self, own: IpAddr, address: &str) -> io::Result<Stream> {
         let remote: SocketAddr = address.parse().map_err(io::Error::other)?;
         let is_silent = || {
             let links = self.0.borrow();
@@ -160,7 +160,7 @@ impl Network {
         Ok(self.add_end(TcpStream::connect(remote).await?, own, remote))
     }
 
-    pub fn add_end(&self, stream: TcpStream, own: IpAddr, remote: SocketAddr) -> Stream {
+    pub(crate) fn add_end(&self, stream: TcpStream, own: IpAddr, remote: SocketAddr) -> Stream {
         let end = End { stream: Some(stream), own, remote, is_silent: false, reader: None };
         let (end, ends) = (Rc::new(RefCell::new(end)), &mut self.0.borrow_mut().ends);
         ends.retain(|end| end.strong_count() > 0);
@@ -170,7 +170,7 @@ impl Network {
 }
 
 impl Stream {
-    pub fn remote(&self) -> SocketAddr {
+    pub(crate) fn remote(&self) -> SocketAddr {
         self.0.borrow().remote
     }
 }

@@ -86,7 +86,7 @@ pub(crate) struct Operator<'a> {
 
 impl Operator<'_> {
     /// Adds a member on a host that is not in use, as a voter or through a learner.
-    pub async fn add(&mut self, host: &Host, is_learner: bool) {
+    pub(crate) async fn add(&mut self, host: &Host, is_learner: bool) {
         let world = self.world;
         let add = Write::MemberAdd { peer_urls: vec![world.peer_url(host.number)], is_learner };
         self.insist(add, || listed_at(world, host).is_some()).await;
@@ -95,7 +95,7 @@ impl Operator<'_> {
         self.insist(Write::MemberChange(MemberChange::Promote { id }), is_voter).await;
     }
 
-    pub async fn remove(&mut self, id: MemberId) {
+    pub(crate) async fn remove(&mut self, id: MemberId) {
         let world = self.world;
         let is_removed = || world.model().removed().contains(&id);
         self.insist(Write::MemberChange(MemberChange::Remove { id }), is_removed).await;

@@ -36,13 +36,13 @@ pub(crate) struct HostRuntime {
 }
 
 impl HostRuntime {
-    pub fn new(host: &Host) -> HostRuntime {
+    pub(crate) fn new(host: &Host) -> HostRuntime {
         let (clock, network) = (host.clock.clone(), world().network.clone());
         HostRuntime { address: address(host.number), clock, network, tasks: Rc::default() }
     }
 
     /// Ends all tasks that were started through this runtime and its clones.
-    pub fn end_tasks(&self) {
+    pub(crate) fn end_tasks(&self) {
         self.tasks.take().iter().for_each(AbortHandle::abort);
     }
 }

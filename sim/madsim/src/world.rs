@@ -87,11 +87,11 @@ pub(crate) struct World {
 }
 
 impl World {
-    pub fn enter(self) -> Rc<World> {
+    pub(crate) fn enter(self) -> Rc<World> {
         WORLD.with(|world| world.get_or_init(|| Rc::new(self)).clone())
     }
 
-    pub fn note(&self, what: impl Display) {
+    pub(crate) fn note(&self, what: impl Display) {
         let line = format!("{} {what}", truth());
         let hash = u64::from(crc32fast::hash(line.as_bytes()));
         self.trace.set((self.trace.get() ^ hash).wrapping_mul(0x0100_0000_01b3).rotate_left(23));
@@ -99,37 +99,37 @@ impl World {
     }
 
     /// Prints a line, if the run prints its events.
-    pub fn say(&self, line: impl FnOnce() -> String) {
+    pub(crate) fn say(&self, line: impl FnOnce() -> String) {
         if self.is_verbose {
             print_trace(truth(), &line());
         }
     }
 
-    pub fn see(&self, seen: &Seen<'_>) {
+    pub(crate) fn see(&self, seen: &Seen<'_>) {
         self.verifier.borrow_mut().see(seen, false, truth(), &self.config);
     }
 
     /// Reports a violation that this world itself has detected.
-    pub fn broke(&self, checker: &'static str, what: impl Into<String>) {
+    pub(crate) fn broke(&self, checker: &'static str, what: impl Into<String>) {
         self.verifier.borrow_mut().broke(Violation { checker, at: truth(), what: what.into() });
     }
 
-    pub fn count(&self, count: impl FnOnce(&mut Counts)) {
+    pub(crate) fn count(&self, count: impl FnOnce(&mut Counts)) {
         count(&mut self.counts.borrow_mut());
     }
 
     /// The model, which has applied the committed log.
-    pub fn model(&self) -> Ref<'_, Model> {
+    pub(crate) fn model(&self) -> Ref<'_, Model> {
         Ref::map(self.verifier.borrow(), Verifier::model)
     }
 
-    pub fn committed(&self) -> Position {
+    pub(crate) fn committed(&self) -> Position {
         self.verifier.borrow().log().last().map_or(Position::default(), |entry| entry.at)
     }
 
     /// The committed members, each with its host. Leaves out markers (entries that identify a
     /// history), which have no host.
-    pub fn members(&self) -> Vec<(&Host, Member)> {
+    pub(crate) fn members(&self) -> Vec<(&Host, Member)> {
         let host = |member: &Member| {
             self.hosts.iter().find(|host| member.peer_urls.contains(&self.peer_url(host.number)))
         };
@@ -137,29 +137,29 @@ impl World {
         model.members().values().filter_map(|one| Some((host(one)?, one.clone()))).collect()
     }
 
-    pub fn peer_url(&self, host: usize) -> String {
+    pub(crate) fn peer_url(&self, host: usize) -> String {
         self.settings.peer_url(host)
     }
 
     /// The host of the leader with the highest term.
-    pub fn leader(&self) -> Option<&Host> {
+    pub(crate) fn leader(&self) -> Option<&Host> {
         let statuses = self.hosts.iter().filter_map(|host| Some((host.status()?, host)));
         let leaders = statuses.filter(|(status, _)| status.role == Role::Leader);
         leaders.max_by_key(|(status, _)| status.term).map(|(_, host)| host)
     }
 
-    pub fn is_chaos(&self) -> bool {
+    pub(crate) fn is_chaos(&self) -> bool {
         self.phase.get() == Phase::Chaos
     }
 
     /// Waits for this time, or until the faults end.
-    pub async fn endure(&self, lasts: Duration) {
+    pub(crate) async fn endure(&self, lasts: Duration) {
         let end = truth().after(lasts).min(Moment(0).after(self.config.chaos));
         sleep(end.since(truth())).await;
     }
 
     /// Waits until `done` returns true. Returns false if the faults end before.
-    pub async fn in_chaos(&self, mut done: impl FnMut() -> bool) -> bool {
+    pub(crate) async fn in_chaos(&self, mut done: impl FnMut() -> bool) -> bool {
         while self.is_chaos() && !done() {
             sleep(TICK).await;
         }
@@ -168,7 +168,7 @@ impl World {
 
     /// Repeats `attempt` until it succeeds. If that takes too long after the faults have ended,
     /// reports the error as a violation of `law`, and ends the run.
-    pub async fn eventually<T>(
+    pub(crate) async fn eventually<T>(
         &self,
         law: &'static str,
         mut attempt: impl AsyncFnMut() -> Result<T, String>,

@@ -18,14 +18,14 @@ pub(super) struct Members {
 }
 
 impl Members {
-    pub fn publish(&mut self, id: MemberId, name: &str, urls: &[String]) {
+    pub(crate) fn publish(&mut self, id: MemberId, name: &str, urls: &[String]) {
         if let Some(member) = self.all.get_mut(&id) {
             member.name = name.to_string();
             member.client_urls = urls.to_vec();
         }
     }
 
-    pub fn change(&mut self, change: &MemberChange) -> Result<AnswerBody, Rejection> {
+    pub(crate) fn change(&mut self, change: &MemberChange) -> Result<AnswerBody, Rejection> {
         let id = change.id();
         if self.removed.contains(&id) {
             return Err(Rejection::MemberNotFound);

@@ -22,7 +22,7 @@ use diffy::{DiffOptions, Line, Patch};
 /// The number of context lines on each side of a hunk.
 const CONTEXT: usize = 1;
 
-pub struct Copy {
+pub(crate) struct Copy {
     pub workspace: PathBuf,
     pub copy: PathBuf,
     /// The sources that the copy was made of.
@@ -33,7 +33,7 @@ pub struct Copy {
 
 impl Copy {
     /// Makes the copy, or brings it up to date.
-    pub fn update(&self) -> Result<(), String> {
+    pub(crate) fn update(&self) -> Result<(), String> {
         if let Some(file) = self.edited()? {
             let (file, copy) = (file.display(), self.copy.display());
             return Err(format!(
@@ -77,7 +77,7 @@ impl Copy {
     }
 
     /// Writes the changes that were made in the copy to the patches.
-    pub fn save(&self) -> Result<(), String> {
+    pub(crate) fn save(&self) -> Result<(), String> {
         let sources = files(&self.copy).map_err(at(&self.copy))?;
         let mut texts: Vec<(String, String)> = Vec::new();
         for file in sources.iter().filter(|file| file.extension().is_some_and(|end| end == "rs")) {

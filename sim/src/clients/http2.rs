@@ -34,7 +34,7 @@ use crate::clients::wire::hpack::Encoder;
 use crate::clients::wire::{Breach, frame};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Purpose {
+pub(crate) enum Purpose {
     /// A request of the operation history.
     Op(OpId),
     Watch {
@@ -48,7 +48,7 @@ pub enum Purpose {
 
 /// Calls with a known answer, which are not in the operation history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Probe {
+pub(crate) enum Probe {
     /// Calls a method that does not exist.
     Unknown,
     /// Asks for the health of the server.
@@ -72,7 +72,7 @@ pub enum Kind {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum End {
+pub(crate) enum End {
     /// The call ended with trailers that contain this status and text.
     Status(u32, String),
     /// The server has reset the stream, for this reason.
@@ -85,7 +85,7 @@ pub enum End {
 
 /// Something that a client learns about its calls.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Heard {
+pub(crate) enum Heard {
     /// A message has arrived on a streaming call.
     Message(Purpose, Bytes),
     /// A call has ended. For a call with a single response, this includes the response, if one came.
@@ -112,7 +112,7 @@ pub enum Note {
 }
 
 #[derive(Clone, Debug)]
-pub struct Habits {
+pub(crate) struct Habits {
     /// The initial window of streams.
     pub window: u32,
     /// The connection's flow-control window. The client restores this size when half of it is used.
@@ -141,7 +141,7 @@ struct Call {
 }
 
 #[derive(Debug)]
-pub struct Http2Client {
+pub(crate) struct Http2Client {
     rng: Rng,
     habits: Habits,
     reader: Reader,
@@ -160,7 +160,7 @@ pub struct Http2Client {
 
 impl Http2Client {
     /// Begins a new connection. The preface is ready to be sent.
-    pub fn new(rng: Rng, habits: Habits) -> Http2Client {
+    pub(crate) fn new(rng: Rng, habits: Habits) -> Http2Client {
         let mut caller = Http2Client {
             rng,
             reader: Reader::default(),
@@ -181,36 +181,42 @@ impl Http2Client {
         caller
     }
 
-    pub fn may_call(&self) -> bool {
+    pub(crate) fn may_call(&self) -> bool {
         !self.is_leaving() && self.calls.len() < self.calls_max
     }
 
     /// Whether the server has sent GOAWAY.
-    pub fn is_leaving(&self) -> bool {
+    pub(crate) fn is_leaving(&self) -> bool {
         self.last_looked_at.is_some()
     }
 
-    pub fn calls_open(&self) -> usize {
+    pub(crate) fn calls_open(&self) -> usize {
         self.calls.len()
     }
 
     /// Whether the client delays its window updates.
-    pub fn is_sparing(&self) -> bool {
+    pub(crate) fn is_sparing(&self) -> bool {
         self.habits.slow
     }
 
     /// The bytes to send.
-    pub fn out(&mut self) -> &mut Vec<u8> {
+    pub(crate) fn out(&mut self) -> &mut Vec<u8> {
         &mut self.out
     }
 
     /// The events since the last call.
-    pub fn take_notes(&mut self) -> Vec<Note> {
+    pub(crate) fn take_notes(&mut self) -> Vec<Note> {
         std::mem::take(&mut self.notes)
     }
 
     /// Opens a call, and returns its stream id. The caller must send the call's first message next.
-    pub fn call(&mut self, path: &str, kind: Kind, purpose: Purpose, more: &[(&str, &str)]) -> u32 {
+    pub(crate) fn call(
+        &mut self,
+        path: &str,
+        kind: Kind,
+        purpose: Purpose,
+        more: &[(&str, &str)],
+    ) -> u32 {
         let stream = self.next;
         self.next += 2;
         let mut fields = vec![
@@ -254,7 +260,7 @@ impl Http2Client {
     }
 
     /// Sends a message. With `ends`, it also closes the client's side of the call.
-    pub fn say(&mut self, stream: u32, message: &[u8], ends: bool) {
+    pub(crate) fn say(&mut self, stream: u32, message: &[u8], ends: bool) {
         let Some(call) = self.calls.get_mut(&stream).filter(|call| !call.ends) else { return };
         call.unsent.extend(frame::framed(message));
         call.ends = ends;
@@ -273,13 +279,13 @@ impl Http2Client {
         self.calls.values().map(|call| call.unsent.len()).sum()
     }
 
-    pub fn half_close(&mut self, stream: u32) {
+    pub(crate) fn half_close(&mut self, stream: u32) {
         let Some(call) = self.calls.get_mut(&stream).filter(|call| !call.ends) else { return };
         call.ends = true;
         self.send(stream);
     }
 
-    pub fn reset(&mut self, stream: u32) {
+    pub(crate) fn reset(&mut self, stream: u32) {
         if self.calls.remove(&stream).is_some() {
             let reason = frame::CANCEL.to_be_bytes();
             frame::put(&mut self.out, frame::RST_STREAM, 0, (stream, &reason));
@@ -287,13 +293,13 @@ impl Http2Client {
         }
     }
 
-    pub fn reset_all(&mut self) {
+    pub(crate) fn reset_all(&mut self) {
         for stream in self.calls.keys().copied().collect::<Vec<_>>() {
             self.reset(stream);
         }
     }
 
-    pub fn ping(&mut self) {
+    pub(crate) fn ping(&mut self) {
         self.pings += 1;
         let data = self.pings.to_be_bytes();
         frame::put(&mut self.out, frame::PING, 0, (0, &data));
@@ -301,7 +307,7 @@ impl Http2Client {
     }
 
     /// Announces a new initial window for streams.
-    pub fn resize(&mut self, window: u32) {
+    pub(crate) fn resize(&mut self, window: u32) {
         let by = i64::from(window) - i64::from(self.habits.window);
         self.habits.window = window;
         for call in self.calls.values_mut() {
@@ -313,26 +319,26 @@ impl Http2Client {
     }
 
     /// Sends SETTINGS that change nothing. The server must acknowledge them too.
-    pub fn send_empty_settings(&mut self) {
+    pub(crate) fn send_empty_settings(&mut self) {
         frame::put_settings(&mut self.out, &[]);
         self.notes.push(Note::Settings(None));
     }
 
     /// From now on, the client enlarges windows without delay.
-    pub fn calm(&mut self) {
+    pub(crate) fn calm(&mut self) {
         self.habits.slow = false;
         self.top_up();
     }
 
     /// Enlarges the windows of a slow client.
-    pub fn ease(&mut self) {
+    pub(crate) fn ease(&mut self) {
         let slow = std::mem::replace(&mut self.habits.slow, false);
         self.top_up();
         self.habits.slow = slow;
     }
 
     /// Handles the loss of the connection.
-    pub fn lose(&mut self) -> Vec<Heard> {
+    pub(crate) fn lose(&mut self) -> Vec<Heard> {
         self.notes.push(Note::Closed);
         let calls = std::mem::take(&mut self.calls).into_values();
         calls.map(|call| Heard::Ended(call.purpose, None, End::Lost)).collect()
@@ -342,7 +348,7 @@ impl Http2Client {
     ///
     /// # Errors
     /// The bytes break the protocol. The connection cannot be used any more.
-    pub fn receive(&mut self, bytes: &[u8]) -> Result<Vec<Heard>, Breach> {
+    pub(crate) fn receive(&mut self, bytes: &[u8]) -> Result<Vec<Heard>, Breach> {
         let mut heard = Vec::new();
         self.reader.push(bytes);
         while let Some(frame) = self.reader.pop()? {
@@ -515,11 +521,6 @@ impl Http2Client {
             }
         }
     }
-
-    /// The bytes that the client may send on the whole connection.
-    pub fn window(&self) -> i64 {
-        self.window
-    }
 }
 
 /// Decodes a percent-encoded status text.
@@ -536,7 +537,7 @@ fn unescaped(text: &str) -> String {
 }
 
 /// The value of the header `grpc-timeout`.
-pub fn timeout(duration: Duration) -> String {
+pub(crate) fn timeout(duration: Duration) -> String {
     format!("{}m", duration.as_millis())
 }
 

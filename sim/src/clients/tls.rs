@@ -31,7 +31,7 @@ use crate::hardware::pipe::Pipe;
 
 const NAME: &str = "member";
 
-pub struct ClientSession {
+pub(crate) struct ClientSession {
     session: ClientConnection,
     /// Encrypted bytes for which the pipe had no room.
     unsent: Vec<u8>,
@@ -47,7 +47,7 @@ impl Default for ClientSession {
 
 impl ClientSession {
     /// Encrypts bytes from the front of `plain` while the pipe has room.
-    pub fn send(&mut self, plain: &mut Vec<u8>, pipe: &mut Pipe) {
+    pub(crate) fn send(&mut self, plain: &mut Vec<u8>, pipe: &mut Pipe) {
         loop {
             let written = pipe.write(&self.unsent);
             self.unsent.drain(..written);
@@ -66,7 +66,7 @@ impl ClientSession {
         }
     }
 
-    pub fn receive(&mut self, mut encrypted: &[u8]) -> Vec<u8> {
+    pub(crate) fn receive(&mut self, mut encrypted: &[u8]) -> Vec<u8> {
         let mut plain = Vec::new();
         while !encrypted.is_empty() {
             let read =
@@ -83,7 +83,7 @@ impl ClientSession {
     }
 }
 
-pub fn server_session() -> Box<Connection> {
+pub(crate) fn server_session() -> Box<Connection> {
     let session = ServerConnection::new(configs().1.clone()).expect("the configuration is valid");
     Box::new(Connection::Server(session))
 }

@@ -19,10 +19,10 @@
 pub mod answer;
 mod auth;
 pub mod frame;
-pub mod hpack;
+pub(crate) mod hpack;
 mod huffman;
 pub mod multi_step;
-pub mod protobuf;
+pub(crate) mod protobuf;
 pub mod request;
 
 /// Describes how a server has broken the protocol.

@@ -22,13 +22,13 @@ use holdfast_core::support::rng::Rng;
 use crate::config::{RngPurpose, SeedConfig, TAKEOVER_PLACES, WorkMix, member_id};
 use crate::hardware::clock::Moment;
 
-pub mod hostile;
+pub(crate) mod hostile;
 pub mod kv;
-pub mod lease;
+pub(crate) mod lease;
 pub mod lock;
 pub mod register;
-pub mod space;
-pub mod users;
+pub(crate) mod space;
+pub(crate) mod users;
 pub mod watch;
 
 /// The revisions that clients may use in their requests.
@@ -172,11 +172,11 @@ impl Client {
 
     /// Queues a request that races with the shared lease's expiry: a revocation if `revokes`,
     /// otherwise a new grant.
-    pub fn contend(&mut self, revokes: bool) {
+    pub(crate) fn contend(&mut self, revokes: bool) {
         self.again.get_or_insert_with(|| lease::at_the_end(revokes));
     }
 
-    pub fn lease_gone(&mut self, id: i64) {
+    pub(crate) fn lease_gone(&mut self, id: i64) {
         self.leases.retain(|lease| *lease != id);
     }
 

@@ -18,7 +18,7 @@ pub(crate) struct Flushes {
 
 impl Flushes {
     /// How long an operation that begins now waits for the end of its flush.
-    pub fn wait(&mut self, now: Moment) -> Duration {
+    pub(crate) fn wait(&mut self, now: Moment) -> Duration {
         if self.ends <= now.after(self.each * 2) {
             self.ends = self.ends.max(now).after(self.each);
         }

@@ -62,7 +62,7 @@ impl Quality {
 }
 
 #[derive(Clone, Debug)]
-pub struct Link {
+pub(crate) struct Link {
     rng: Rng,
     quality: Quality,
     cuts: u32,
@@ -73,15 +73,15 @@ pub struct Link {
 }
 
 /// The arrival times of a message. It is lost, arrives once, or arrives twice.
-pub type Arrivals = [Option<Moment>; 2];
+pub(crate) type Arrivals = [Option<Moment>; 2];
 
 impl Link {
     /// Creates a link with a random generator of its own.
-    pub fn new(rng: Rng, quality: Quality) -> Link {
+    pub(crate) fn new(rng: Rng, quality: Quality) -> Link {
         Link { rng, quality, cuts: 0, latest: Moment(0), busy_until: Moment(0), sent_bytes: 0 }
     }
 
-    pub fn send(&mut self, now: Moment, bytes: usize) -> Arrivals {
+    pub(crate) fn send(&mut self, now: Moment, bytes: usize) -> Arrivals {
         self.sent_bytes += bytes as u64;
         let first = self.arrival(now, bytes);
         let lost = self.rng.below(10_000) < self.quality.loss;
@@ -94,7 +94,7 @@ impl Link {
     }
 
     /// Cuts the link. It stays cut until `undo_cut` was called as often as `cut`.
-    pub fn cut(&mut self) {
+    pub(crate) fn cut(&mut self) {
         self.cuts += 1;
     }
 
@@ -102,12 +102,12 @@ impl Link {
         self.cuts = self.cuts.saturating_sub(1);
     }
 
-    pub fn is_cut(&self) -> bool {
+    pub(crate) fn is_cut(&self) -> bool {
         self.cuts > 0
     }
 
     /// Changes the quality. Messages that are already in flight do not delay later ones.
-    pub fn set_quality(&mut self, quality: Quality) {
+    pub(crate) fn set_quality(&mut self, quality: Quality) {
         self.quality = quality;
         (self.latest, self.busy_until) = (Moment(0), Moment(0));
     }
@@ -137,13 +137,13 @@ impl Link {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Connection {
+pub(crate) struct Connection {
     /// A number that increases whenever the connection is made or lost.
     pub number: u64,
     pub up: bool,
 }
 
-pub struct Network {
+pub(crate) struct Network {
     members: usize,
     links: Vec<Link>,
     connections: Vec<Connection>,
@@ -151,7 +151,7 @@ pub struct Network {
 
 impl Network {
     /// Creates links of the same quality between `members` members, without connections.
-    pub fn new(members: usize, rng: &Rng, quality: &Quality) -> Network {
+    pub(crate) fn new(members: usize, rng: &Rng, quality: &Quality) -> Network {
         let link = |n: usize| Link::new(rng.fork(n as u64), quality.clone());
         Network {
             members,
@@ -160,17 +160,17 @@ impl Network {
         }
     }
 
-    pub fn link(&mut self, from: usize, to: usize) -> &mut Link {
+    pub(crate) fn link(&mut self, from: usize, to: usize) -> &mut Link {
         &mut self.links[from * self.members + to]
     }
 
     /// The connection between two members, in any order.
-    pub fn connection(&self, a: usize, b: usize) -> Connection {
+    pub(crate) fn connection(&self, a: usize, b: usize) -> Connection {
         self.connections[self.pair(a, b)]
     }
 
     /// Makes or ends the connection between two members. Messages on the old connection are lost.
-    pub fn set_connection(&mut self, a: usize, b: usize, up: bool) -> Connection {
+    pub(crate) fn set_connection(&mut self, a: usize, b: usize, up: bool) -> Connection {
         let pair = self.pair(a, b);
         let connection = &mut self.connections[pair];
         *connection = Connection { number: connection.number + 1, up };
@@ -178,7 +178,7 @@ impl Network {
     }
 
     /// Whether either direction between two members is cut.
-    pub fn is_cut(&self, a: usize, b: usize) -> bool {
+    pub(crate) fn is_cut(&self, a: usize, b: usize) -> bool {
         self.links[a * self.members + b].is_cut() || self.links[b * self.members + a].is_cut()
     }
 
@@ -187,7 +187,7 @@ impl Network {
         self.links.iter().skip(to).step_by(self.members).map(|link| link.sent_bytes).sum()
     }
 
-    pub fn set_quality(&mut self, quality: &Quality) {
+    pub(crate) fn set_quality(&mut self, quality: &Quality) {
         for link in &mut self.links {
             link.set_quality(quality.clone());
         }

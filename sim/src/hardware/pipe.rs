@@ -30,13 +30,13 @@ use holdfast_core::support::rng::Rng;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Piece {
+pub(crate) enum Piece {
     Bytes(Bytes),
     End,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Found {
+pub(crate) enum Found {
     Bytes(usize),
     /// No bytes have arrived.
     Nothing,
@@ -45,7 +45,7 @@ pub enum Found {
 }
 
 #[derive(Debug)]
-pub struct Pipe {
+pub(crate) struct Pipe {
     room: usize,
     piece_max: usize,
     written: VecDeque<u8>,
@@ -63,7 +63,7 @@ pub struct Pipe {
 
 impl Pipe {
     /// A pipe for at most `room` bytes, which travel in pieces of at most `piece_max`.
-    pub fn new(room: usize, piece_max: usize) -> Pipe {
+    pub(crate) fn new(room: usize, piece_max: usize) -> Pipe {
         Pipe {
             room,
             piece_max,
@@ -80,7 +80,7 @@ impl Pipe {
         }
     }
 
-    pub fn room(&self) -> usize {
+    pub(crate) fn room(&self) -> usize {
         if self.broken || self.ending || self.deaf {
             return 0;
         }
@@ -88,19 +88,19 @@ impl Pipe {
     }
 
     /// Writes as many bytes as there is room for, and returns their number.
-    pub fn write(&mut self, bytes: &[u8]) -> usize {
+    pub(crate) fn write(&mut self, bytes: &[u8]) -> usize {
         let count = bytes.len().min(self.room());
         self.written.extend(&bytes[..count]);
         count
     }
 
     /// Ends the stream after the written bytes.
-    pub fn end(&mut self) {
+    pub(crate) fn end(&mut self) {
         self.ending = true;
     }
 
     /// Sends the next piece on its way. Its length is random.
-    pub fn depart(&mut self, rng: &mut Rng) -> Option<Piece> {
+    pub(crate) fn depart(&mut self, rng: &mut Rng) -> Option<Piece> {
         if self.broken {
             return None;
         }
@@ -114,7 +114,7 @@ impl Pipe {
         ends.then_some(Piece::End)
     }
 
-    pub fn arrive(&mut self, piece: &Piece) {
+    pub(crate) fn arrive(&mut self, piece: &Piece) {
         match piece {
             Piece::Bytes(bytes) => {
                 self.on_way -= bytes.len();
@@ -128,23 +128,23 @@ impl Pipe {
     }
 
     /// Breaks the connection. Bytes that have arrived can still be read.
-    pub fn break_off(&mut self) {
+    pub(crate) fn break_off(&mut self) {
         self.broken = true;
         wake(&mut self.reader);
         wake(&mut self.writer);
     }
 
-    pub fn stop_reading(&mut self) {
+    pub(crate) fn stop_reading(&mut self) {
         self.deaf = true;
         self.arrived.clear();
     }
 
     /// Whether the connection has broken, or the stream has ended and was read completely.
-    pub fn is_over(&self) -> bool {
+    pub(crate) fn is_over(&self) -> bool {
         self.broken || self.ended && self.arrived.is_empty()
     }
 
-    pub fn read_all(&mut self) -> Vec<u8> {
+    pub(crate) fn read_all(&mut self) -> Vec<u8> {
         if !self.arrived.is_empty() {
             wake(&mut self.writer);
         }
@@ -152,7 +152,7 @@ impl Pipe {
     }
 
     /// Reads the bytes that have arrived, as far as they fit.
-    pub fn read(&mut self, into: &mut [u8]) -> Found {
+    pub(crate) fn read(&mut self, into: &mut [u8]) -> Found {
         let count = into.len().min(self.arrived.len());
         if count > 0 {
             let (front, back) = self.arrived.as_slices();
@@ -177,11 +177,11 @@ fn wake(waker: &mut Option<Waker>) {
     }
 }
 
-pub type Shared = Rc<RefCell<Pipe>>;
+pub(crate) type Shared = Rc<RefCell<Pipe>>;
 
 /// The server's end of a connection.
 #[derive(Debug)]
-pub struct Socket {
+pub(crate) struct Socket {
     /// From the client.
     pub up: Shared,
     /// To the client.

@@ -31,23 +31,27 @@ pub(super) struct PossibleStates {
 pub(super) struct Newest(BTreeMap<usize, Index>);
 
 impl Newest {
-    pub fn of(&self, member: usize) -> Index {
+    pub(super) fn of(&self, member: usize) -> Index {
         self.0.get(&member).copied().unwrap_or_default()
     }
 
     /// The number of commands in the entries up to `index`.
-    pub fn steps(scene: &Scene<'_>, index: Index) -> usize {
+    pub(super) fn steps(scene: &Scene<'_>, index: Index) -> usize {
         let entry = scene.log.get((index.0 as usize).wrapping_sub(1));
         entry.map_or(0, |entry| entry.steps_after)
     }
 
     /// Begins to track the states from which a member may answer a new request.
-    pub fn open(&self, member: usize) -> PossibleStates {
+    pub(super) fn open(&self, member: usize) -> PossibleStates {
         PossibleStates { member, since: self.of(member), before: Index(0) }
     }
 
     /// Follows the members' states. `open` contains the requests that have no answer yet.
-    pub fn see<'a>(&mut self, seen: &Seen<'_>, open: impl Iterator<Item = &'a mut PossibleStates>) {
+    pub(super) fn see<'a>(
+        &mut self,
+        seen: &Seen<'_>,
+        open: impl Iterator<Item = &'a mut PossibleStates>,
+    ) {
         match seen {
             Seen::Published { member, view, .. } => {
                 self.0.insert(*member, view.mark().applied.index);
@@ -74,7 +78,7 @@ impl Newest {
 
     /// Ends a request. Returns the number of commands in the oldest and in the newest state from
     /// which the answer may come.
-    pub fn close(&self, scene: &Scene<'_>, span: PossibleStates) -> RangeInclusive<usize> {
+    pub(super) fn close(&self, scene: &Scene<'_>, span: PossibleStates) -> RangeInclusive<usize> {
         let until = self.of(span.member).max(span.before);
         Newest::steps(scene, span.since)..=Newest::steps(scene, until)
     }

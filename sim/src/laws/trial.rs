@@ -49,7 +49,7 @@ pub(super) struct Trial {
 
 impl Trial {
     /// Adds a command to the log, and returns its index among the model's steps.
-    pub fn commit(&mut self, op: Op) -> usize {
+    pub(super) fn commit(&mut self, op: Op) -> usize {
         let step = self.model.steps().len();
         let at = Position::new(step as u64 + 1, 1);
         self.model.apply_at(at.index, &Identity::SYSTEM, &op);
@@ -59,18 +59,18 @@ impl Trial {
     }
 
     /// Adds the command of the client request `op` to the log.
-    pub fn commit_of(&mut self, op: OpId, what: Op) {
+    pub(crate) fn commit_of(&mut self, op: OpId, what: Op) {
         let step = self.commit(what);
         self.requests.steps.insert(op, step);
     }
 
     /// A client sends a request to the first member.
-    pub fn ask(&mut self, query: Query) -> OpId {
+    pub(super) fn ask(&mut self, query: Query) -> OpId {
         self.ask_as(None, 0, query)
     }
 
     /// A client sends a request, with the token of `login` if there is one.
-    pub fn ask_as(&mut self, login: Option<OpId>, member: usize, query: Query) -> OpId {
+    pub(super) fn ask_as(&mut self, login: Option<OpId>, member: usize, query: Query) -> OpId {
         self.history.invoke(Record {
             client: 0,
             member,
@@ -87,11 +87,11 @@ impl Trial {
         })
     }
 
-    pub fn answer(&mut self, op: OpId, outcome: Outcome) {
+    pub(super) fn answer(&mut self, op: OpId, outcome: Outcome) {
         self.history.complete(op, self.now, 0, outcome);
     }
 
-    pub fn see(&self, checker: &mut dyn Checker, seen: &Seen<'_>) -> Result<(), String> {
+    pub(super) fn see(&self, checker: &mut dyn Checker, seen: &Seen<'_>) -> Result<(), String> {
         let mut swarm = SeedConfig::draw(0);
         // Settings under which every checker examines the events, and all clocks are exact.
         (swarm.transport, swarm.work.users, swarm.faults.clock) = (None, true, 0);

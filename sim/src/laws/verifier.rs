@@ -158,7 +158,7 @@ impl Verifier {
     }
 
     /// Replaces the model, for a cluster that begins with a restored state.
-    pub fn set_model(&mut self, model: Model) {
+    pub(crate) fn set_model(&mut self, model: Model) {
         self.model = model;
     }
 
@@ -216,7 +216,7 @@ impl Verifier {
 }
 
 /// Converts a log index into an index of the slice of committed entries.
-pub fn log_place(index: Index) -> Option<usize> {
+pub(crate) fn log_place(index: Index) -> Option<usize> {
     index.0.checked_sub(1).map(|place| place as usize)
 }
 

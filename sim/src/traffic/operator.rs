@@ -63,7 +63,7 @@ pub(crate) struct Operator {
 }
 
 impl Operator {
-    pub fn new(rng: Rng) -> Operator {
+    pub(crate) fn new(rng: Rng) -> Operator {
         Operator {
             rng,
             goals: VecDeque::new(),
@@ -73,25 +73,25 @@ impl Operator {
         }
     }
 
-    pub fn add_goal(&mut self, goal: Goal) {
+    pub(crate) fn add_goal(&mut self, goal: Goal) {
         self.goals.push_back(goal);
     }
 
-    pub fn add_urgent_goal(&mut self, goal: Goal) {
+    pub(crate) fn add_urgent_goal(&mut self, goal: Goal) {
         self.goals.push_front(goal);
     }
 
     /// Replaces all goals that the operator has not begun.
-    pub fn replace_goals(&mut self, goals: &[Goal]) {
+    pub(crate) fn replace_goals(&mut self, goals: &[Goal]) {
         self.goals = goals.iter().copied().collect();
     }
 
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.steps.is_empty() && self.waits_for.is_none()
     }
 
     /// Whether the next step is a removal, or a pending goal is a plain removal.
-    pub fn may_shrink_cluster(&self) -> bool {
+    pub(crate) fn may_shrink_cluster(&self) -> bool {
         matches!(self.steps.front(), Some(Step::Remove(_)))
             || self.goals.iter().any(|goal| matches!(goal, Goal::Remove(_)))
     }

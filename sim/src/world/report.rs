@@ -113,7 +113,7 @@ impl Totals {
         self.failures.extend(report.failure());
     }
 
-    pub fn ledger_row(&self, commit: &str, range: &str) -> String {
+    pub(crate) fn ledger_row(&self, commit: &str, range: &str) -> String {
         let sum = &self.sum;
         let hours = sum.simulated.as_secs() / 3600;
         let numbers = [

@@ -55,7 +55,7 @@ pub(crate) struct Place {
 }
 
 impl Place {
-    pub fn damaged(self, why: impl Into<String>) -> Error {
+    pub(crate) fn damaged(self, why: impl Into<String>) -> Error {
         Error::Damaged { page: self.page, offset: self.offset, why: why.into() }
     }
 }

@@ -34,7 +34,7 @@ pub(crate) struct Header {
 }
 
 impl Header {
-    pub fn decode(bytes: &[u8]) -> Self {
+    pub(crate) fn decode(bytes: &[u8]) -> Self {
         Self {
             id: u64_at(bytes, 0),
             kind: u16_at(bytes, 8),
@@ -43,7 +43,7 @@ impl Header {
         }
     }
 
-    pub fn encode(self) -> [u8; HEADER] {
+    pub(crate) fn encode(self) -> [u8; HEADER] {
         let mut bytes = [0; HEADER];
         bytes[..8].copy_from_slice(&self.id.to_le_bytes());
         bytes[8..10].copy_from_slice(&self.kind.to_le_bytes());
@@ -68,7 +68,7 @@ pub(crate) struct Meta {
 
 impl Meta {
     /// The meta page's content, or what is wrong with it.
-    pub fn decode(bytes: &[u8]) -> Result<Self, String> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, String> {
         let (magic, version) = (u32_at(bytes, 0), u32_at(bytes, 4));
         if magic != MAGIC {
             return Err(format!("it begins with {magic:08x}, not with bbolt's {MAGIC:08x}"));
@@ -98,7 +98,7 @@ impl Meta {
         })
     }
 
-    pub fn encode(self) -> [u8; META_BYTES] {
+    pub(crate) fn encode(self) -> [u8; META_BYTES] {
         let mut bytes = [0; META_BYTES];
         let small = [MAGIC, VERSION, self.page_size, 0];
         for (at, field) in small.into_iter().enumerate() {

@@ -37,7 +37,7 @@ struct Extent {
 
 impl Page {
     /// Verifies a page, including its header. The caller has checked the page's kind.
-    pub fn verify(place: Place, bytes: Vec<u8>) -> Result<Self, Error> {
+    pub(crate) fn verify(place: Place, bytes: Vec<u8>) -> Result<Self, Error> {
         let header = Header::decode(&bytes);
         let (is_leaf, count) = (header.kind == LEAF, usize::from(header.count));
         let page = Self { place, is_leaf, count, bytes };
@@ -77,7 +77,7 @@ impl Page {
     }
 
     /// The page of the inline bucket that is stored in the value of `element`.
-    pub fn inline(&self, element: usize) -> Result<Self, Error> {
+    pub(crate) fn inline(&self, element: usize) -> Result<Self, Error> {
         let Extent { key_end, .. } = self.extent(element);
         let offset = self.place.offset + (key_end + BUCKET) as u64;
         let place = Place { page: self.place.page, offset };
@@ -97,36 +97,36 @@ impl Page {
         Ok(page)
     }
 
-    pub fn key(&self, element: usize) -> &[u8] {
+    pub(crate) fn key(&self, element: usize) -> &[u8] {
         let Extent { start, key_end, .. } = self.extent(element);
         &self.bytes[start..key_end]
     }
 
-    pub fn value(&self, element: usize) -> &[u8] {
+    pub(crate) fn value(&self, element: usize) -> &[u8] {
         let Extent { key_end, end, .. } = self.extent(element);
         &self.bytes[key_end..end]
     }
 
-    pub fn pair_bytes(&self, element: usize) -> u64 {
+    pub(crate) fn pair_bytes(&self, element: usize) -> u64 {
         let Extent { start, end, .. } = self.extent(element);
         (end - start) as u64
     }
 
-    pub fn child(&self, element: usize) -> u64 {
+    pub(crate) fn child(&self, element: usize) -> u64 {
         u64_at(&self.bytes, HEADER + element * ELEMENT + 8)
     }
 
-    pub fn is_bucket(&self, element: usize) -> bool {
+    pub(crate) fn is_bucket(&self, element: usize) -> bool {
         self.is_leaf && self.flags(element) == IS_BUCKET
     }
 
-    pub fn bucket(&self, element: usize) -> BucketHeader {
+    pub(crate) fn bucket(&self, element: usize) -> BucketHeader {
         let value = self.value(element);
         BucketHeader { root: u64_at(value, 0), sequence: u64_at(value, 8) }
     }
 
     /// The first element whose key does not satisfy `below`. All keys that satisfy it must come first.
-    pub fn partition(&self, below: impl Fn(&[u8]) -> bool) -> usize {
+    pub(crate) fn partition(&self, below: impl Fn(&[u8]) -> bool) -> usize {
         let (mut from, mut to) = (0, self.count);
         while from < to {
             let middle = from.midpoint(to);

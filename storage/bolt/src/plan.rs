@@ -215,17 +215,17 @@ impl Tree {
     }
 
     /// The first key of a page. Empty for an empty bucket.
-    pub fn key(&self, node: &Node) -> &[u8] {
+    pub(crate) fn key(&self, node: &Node) -> &[u8] {
         &self.keys[node.key_start..][..node.key_bytes as usize]
     }
 
-    pub fn root(&self) -> u64 {
+    pub(crate) fn root(&self) -> u64 {
         self.nodes.last().expect("a planned tree has a root").page
     }
 }
 
 impl Node {
-    pub fn pages(&self) -> u64 {
+    pub(crate) fn pages(&self) -> u64 {
         self.bytes.div_ceil(PAGE)
     }
 }

@@ -210,7 +210,7 @@ pub(crate) enum Root {
 
 impl Root {
     /// Finds the root page of the bucket that is stored in `element`.
-    pub fn of(page: &Page, element: usize) -> Result<Self, Error> {
+    pub(crate) fn of(page: &Page, element: usize) -> Result<Self, Error> {
         match page.bucket(element).root {
             0 => Ok(Self::Inline(page.inline(element)?)),
             id => Ok(Self::Page { id, named_by: page.place }),

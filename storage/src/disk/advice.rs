@@ -30,7 +30,7 @@ pub(super) struct Adviser {
 }
 
 impl Adviser {
-    pub fn expect_read(&self, fd: &OwnedFd, offset: u64, len: usize) {
+    pub(super) fn expect_read(&self, fd: &OwnedFd, offset: u64, len: usize) {
         // On a system without non-blocking reads this fails too, so the part counts as not cached.
         let is_cached = || {
             let (mut byte, last) = ([0], offset + (len as u64).saturating_sub(1));

@@ -59,7 +59,7 @@ struct Kept {
 }
 
 impl Descriptors {
-    pub fn new(root: Arc<OpenFolder>) -> io::Result<Descriptors> {
+    pub(super) fn new(root: Arc<OpenFolder>) -> io::Result<Descriptors> {
         let reserve =
             (0..RESERVE).map(|_| root.open_file(".", FOLDER)).collect::<io::Result<_>>()?;
         let kept = Kept { files: BTreeMap::new(), files_max: OPEN_FILES, reserve };
@@ -67,7 +67,7 @@ impl Descriptors {
     }
 
     /// Calls `open`, and retries as long as it fails for lack of descriptors (law 1).
-    pub fn obtain<T>(&self, mut open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    pub(crate) fn obtain<T>(&self, mut open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         loop {
             match open() {
                 Err(error) if lacks_descriptors(&error) => {}
@@ -83,7 +83,7 @@ impl Descriptors {
     }
 
     /// Fills the reserve as far as possible. Returns whether it is full.
-    pub fn fill_reserve(&self) -> bool {
+    pub(crate) fn fill_reserve(&self) -> bool {
         let mut kept = self.lock();
         while kept.reserve.len() < RESERVE {
             match self.root.open_file(".", FOLDER) {
@@ -95,23 +95,23 @@ impl Descriptors {
     }
 
     /// Closes one descriptor of the reserve, if the reserve is full. Returns whether one was closed.
-    pub fn lend(&self) -> bool {
+    pub(super) fn lend(&self) -> bool {
         let mut kept = self.lock();
         kept.reserve.len() == RESERVE && kept.reserve.pop().is_some()
     }
 
-    pub fn set_files_max(&self, files_max: usize) {
+    pub(crate) fn set_files_max(&self, files_max: usize) {
         let mut kept = self.lock();
         kept.files_max = files_max;
         while kept.files.len() > files_max && kept.close_one(None) {}
     }
 
-    pub fn get(&self, file: &FileName) -> Option<Arc<Handle>> {
+    pub(super) fn get(&self, file: &FileName) -> Option<Arc<Handle>> {
         self.lock().files.get(file).cloned()
     }
 
     /// Keeps a file open, and closes another one if there are too many.
-    pub fn keep(&self, file: &FileName, buffered: OwnedFd) -> Arc<Handle> {
+    pub(super) fn keep(&self, file: &FileName, buffered: OwnedFd) -> Arc<Handle> {
         let handle = Arc::new(Handle { buffered, direct: OnceLock::new() });
         let mut kept = self.lock();
         while kept.files.len() >= kept.files_max && kept.close_one(Some(file)) {}
@@ -119,7 +119,7 @@ impl Descriptors {
         handle
     }
 
-    pub fn renamed(&self, from: &FileName, to: &FileName) {
+    pub(super) fn renamed(&self, from: &FileName, to: &FileName) {
         let files = &mut self.lock().files;
         files.remove(to);
         if let Some(handle) = files.remove(from) {
@@ -128,7 +128,7 @@ impl Descriptors {
     }
 
     /// Closes a file, as soon as no operation uses it.
-    pub fn close(&self, file: &FileName) {
+    pub(super) fn close(&self, file: &FileName) {
         self.lock().files.remove(file);
     }
 

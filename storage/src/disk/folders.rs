@@ -33,20 +33,20 @@ pub(super) struct Folders {
 }
 
 impl Folders {
-    pub fn new(options: FileOptions) -> Folders {
+    pub(super) fn new(options: FileOptions) -> Folders {
         match options.no_fsync {
             true => Folders::synced_by(Box::new(|_| Ok(()))),
             false => Folders { stand_in: None },
         }
     }
 
-    pub fn synced_by(sync: SyncFolder) -> Folders {
+    pub(crate) fn synced_by(sync: SyncFolder) -> Folders {
         Folders { stand_in: Some(sync) }
     }
 
     /// Makes a folder that only its owner may enter, and the missing folders above it. Leaves an
     /// existing folder as it is.
-    pub fn make(&self, folder: &Path) -> io::Result<()> {
+    pub(super) fn make(&self, folder: &Path) -> io::Result<()> {
         if folder.is_dir() {
             return Ok(());
         }
@@ -90,11 +90,11 @@ impl Folders {
     }
 
     /// Syncs the names in a folder, if its file system can (law 4).
-    pub fn sync(&self, folder: &Path) -> io::Result<()> {
+    pub(super) fn sync(&self, folder: &Path) -> io::Result<()> {
         unless_unsupported(self.try_sync(folder), folder)
     }
 
-    pub fn sync_open(&self, folder: &OpenFolder) -> io::Result<()> {
+    pub(crate) fn sync_open(&self, folder: &OpenFolder) -> io::Result<()> {
         let synced = match &self.stand_in {
             Some(sync) => sync(folder.path()),
             None => rustix::io::retry_on_intr(|| rustix::fs::fsync(folder)).map_err(Into::into),
@@ -112,7 +112,7 @@ impl Folders {
     /// Syncs the names that an earlier process may have left unsynced: those in `folder`, in the
     /// folders of the state and the log, and that of `folder` itself. Other subfolders are skipped, because they may
     /// belong to another user.
-    pub fn sync_inherited(&self, folder: &Path) -> io::Result<()> {
+    pub(crate) fn sync_inherited(&self, folder: &Path) -> io::Result<()> {
         for path in [STATE_FOLDER, "snap", "wal"].map(|name| folder.join(name)) {
             if path.is_dir() {
                 self.sync(&path)?;

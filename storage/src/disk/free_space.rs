@@ -38,7 +38,7 @@ pub(super) struct FreeSpace {
 }
 
 impl FreeSpace {
-    pub fn measure(&self, folder: BorrowedFd<'_>) -> std::io::Result<DiskSpace> {
+    pub(super) fn measure(&self, folder: BorrowedFd<'_>) -> std::io::Result<DiskSpace> {
         let stat = rustix::fs::fstatvfs(folder)?;
         let has_reported =
             self.has_reported_any.fetch_or(stat.f_bavail > 0, Relaxed) || stat.f_bavail > 0;

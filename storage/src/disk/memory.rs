@@ -40,7 +40,8 @@ impl MemoryDisk {
     }
 
     /// Makes this disk need free space to overwrite a block, like a copy-on-write file system.
-    pub fn overwriting_elsewhere(self) -> MemoryDisk {
+    #[cfg(test)]
+    pub(crate) fn overwriting_elsewhere(self) -> MemoryDisk {
         MemoryDisk { overwrites_elsewhere: true, ..self }
     }
 

@@ -164,12 +164,12 @@ pub(super) struct OpenTree {
 }
 
 impl OpenTree {
-    pub fn new(root: OpenFolder) -> OpenTree {
+    pub(super) fn new(root: OpenFolder) -> OpenTree {
         OpenTree { root: Arc::new(root), below: Mutex::default() }
     }
 
     /// The folder of this name, which may be a link or a mount point.
-    pub fn folder(&self, name: &str) -> io::Result<Arc<OpenFolder>> {
+    pub(super) fn folder(&self, name: &str) -> io::Result<Arc<OpenFolder>> {
         if name.is_empty() {
             return Ok(self.root.clone());
         }
@@ -184,7 +184,11 @@ impl OpenTree {
 
     /// Makes a folder that only its owner may enter, and the folder above it, unless they exist.
     /// Calls `sync` for each folder that gets a name.
-    pub fn make(&self, name: &str, sync: impl Fn(&OpenFolder) -> io::Result<()>) -> io::Result<()> {
+    pub(super) fn make(
+        &self,
+        name: &str,
+        sync: impl Fn(&OpenFolder) -> io::Result<()>,
+    ) -> io::Result<()> {
         let mut above = self.root.clone();
         for part in path_of(name).split('/') {
             match rustix::fs::mkdirat(&*above, part, Mode::RWXU) {
@@ -199,13 +203,13 @@ impl OpenTree {
 
     /// Closes and removes an empty folder. Does not sync its name.
     #[cfg(target_os = "linux")]
-    pub fn remove(&self, name: &str) -> io::Result<()> {
+    pub(super) fn remove(&self, name: &str) -> io::Result<()> {
         self.below().remove(name);
         Ok(rustix::fs::unlinkat(&*self.root, name, AtFlags::REMOVEDIR)?)
     }
 
     /// Returns a message about the first folder whose path no longer leads to it.
-    pub fn misplacement(&self) -> Option<String> {
+    pub(super) fn misplacement(&self) -> Option<String> {
         // Release the lock before the checks, because a file system may hang.
         let below = Vec::from_iter(self.below().values().cloned());
         [&self.root].into_iter().chain(&below).find_map(|folder| folder.misplacement())

@@ -84,7 +84,7 @@ const UNFLUSHED_MAX: u64 = 4 << 20;
 const RUN_ENDS: Duration = Duration::from_millis(100);
 
 impl Pace {
-    pub fn new() -> Pace {
+    pub(super) fn new() -> Pace {
         let since = Instant::now();
         let run = Mutex::new(Run { ended: since, bytes: 0, log_bytes: 0 });
         let [log, log_bytes, unflushed] = [0; 3].map(AtomicU64::new);
@@ -92,7 +92,7 @@ impl Pace {
     }
 
     /// Records that this many bytes are being written to the log and flushed.
-    pub fn log_writes(&self, bytes: usize) {
+    pub(crate) fn log_writes(&self, bytes: usize) {
         self.unflushed.store(0, Ordering::Relaxed);
         self.log.store(self.now_ms() + 1, Ordering::Relaxed);
         self.log_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
@@ -100,7 +100,7 @@ impl Pace {
 
     /// Writes a piece of this many bytes. Then flushes if too many bytes are unflushed, and pauses
     /// for the log if necessary.
-    pub fn piece<E>(
+    pub(super) fn piece<E>(
         &self,
         bytes: usize,
         write: impl FnOnce() -> Result<(), E>,

@@ -65,17 +65,17 @@ pub(super) const CHILD: usize = 16;
 
 pub(super) mod field {
     //! Offsets in the header. Fields with the remark "disk" are zero in memory.
-    pub const CRC: usize = 0; // only on disk
-    pub const NUMBER: usize = 4; // only on disk
-    pub const KIND: usize = 8;
-    pub const LEVEL: usize = 9;
-    pub const COUNT: usize = 10;
-    pub const PREFIX: usize = 12;
-    pub const HEAP: usize = 14;
-    pub const NEXT: usize = 16; // overflow pages: the reference of the following page
-    pub const GARBAGE: usize = 16; // leaves and branches
-    pub const LIVE: usize = 24;
-    pub const LOW: usize = 32; // only on disk
+    pub(crate) const CRC: usize = 0; // only on disk
+    pub(crate) const NUMBER: usize = 4; // only on disk
+    pub(crate) const KIND: usize = 8;
+    pub(crate) const LEVEL: usize = 9;
+    pub(crate) const COUNT: usize = 10;
+    pub(crate) const PREFIX: usize = 12;
+    pub(crate) const HEAP: usize = 14;
+    pub(crate) const NEXT: usize = 16; // overflow pages: the reference of the following page
+    pub(crate) const GARBAGE: usize = 16; // leaves and branches
+    pub(crate) const LIVE: usize = 24;
+    pub(crate) const LOW: usize = 32; // only on disk
 }
 
 pub(super) fn inline_key(key: &[u8]) -> &[u8] {

@@ -21,11 +21,11 @@ use holdfast_core::id::{Incarnation, Index, MemberId, Position, Term, WalSeq};
 use crate::disk::Buffer;
 
 /// Size of a header and of a descriptor, in bytes.
-pub const HEADER: usize = 128;
+pub(super) const HEADER: usize = 128;
 /// Size of a record without its data, in bytes.
-pub const RECORD: usize = 32;
+pub(super) const RECORD: usize = 32;
 /// The version of batches and segments that this code writes, and the only one that it reads.
-pub const FORMAT: u16 = 1;
+pub(super) const FORMAT: u16 = 1;
 
 const MAGIC: u32 = u32::from_le_bytes(*b"HFWB");
 /// The bytes of a header that hold its segment's `uuid`, which changes whenever the file is reused.
@@ -35,12 +35,12 @@ const RECORD_ALIGN: usize = 8;
 
 /// Flag of a restart: the log continues after a snapshot. `first` is the next index, and
 /// `prev_term` is the term of the snapshot.
-pub const RESTART: u16 = 1;
+pub(super) const RESTART: u16 = 1;
 /// Flag of a batch that follows a restart whose snapshot was never installed. It cancels that restart.
-pub const VOID: u16 = 2;
+pub(crate) const VOID: u16 = 2;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Header {
+pub(crate) struct Header {
     pub body_crc: u32,
     /// The checksum of the previous batch's header.
     pub chain: u32,
@@ -71,7 +71,7 @@ pub struct Header {
 }
 
 impl Header {
-    pub fn encode(&self) -> [u8; HEADER] {
+    pub(crate) fn encode(&self) -> [u8; HEADER] {
         let mut bytes = [0; HEADER];
         let mut writer = Writer { bytes: &mut bytes, at: 8 };
         writer.u32(self.body_crc);
@@ -100,13 +100,13 @@ impl Header {
     }
 
     /// Whether a batch of the segment with this `uuid` begins here. The batch's header may be damaged.
-    pub fn is_begun(bytes: &[u8], uuid: u64) -> bool {
+    pub(crate) fn is_begun(bytes: &[u8], uuid: u64) -> bool {
         let life = bytes.get(UUID).filter(|_| bytes[..4] == MAGIC.to_le_bytes());
         life.is_some_and(|life| life == uuid.to_le_bytes())
     }
 
     /// Decodes the first [`HEADER`] bytes. `None` unless they are complete and of this version.
-    pub fn decode(bytes: &[u8]) -> Option<Header> {
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Header> {
         let bytes = bytes.get(..HEADER)?;
         if bytes[..4] != MAGIC.to_le_bytes() {
             return None;
@@ -144,31 +144,31 @@ impl Header {
         (kind as u16 == FORMAT && counts && header.number < u64::MAX / 2).then_some(header)
     }
 
-    pub fn last(&self) -> Position {
+    pub(crate) fn last(&self) -> Position {
         Position::new(self.first.0 - 1 + u64::from(self.count), self.last_term.0)
     }
 
     /// The size of the batch on disk, including header and padding, in bytes.
-    pub fn extent(&self) -> u64 {
+    pub(crate) fn extent(&self) -> u64 {
         extent(HEADER + self.body_len as usize)
     }
 }
 
 /// `len` rounded up to whole blocks, in bytes.
-pub fn extent(len: usize) -> u64 {
+pub(super) fn extent(len: usize) -> u64 {
     (len as u64).next_multiple_of(crate::disk::BLOCK as u64)
 }
 
 /// The checksum of an encoded header. The next batch contains it as `chain`.
-pub fn header_crc(bytes: &[u8]) -> u32 {
+pub(crate) fn header_crc(bytes: &[u8]) -> u32 {
     u32::from_le_bytes(bytes[4..8].try_into().expect("four bytes"))
 }
 
-pub fn record_len(entry: &Entry) -> usize {
+pub(crate) fn record_len(entry: &Entry) -> usize {
     (RECORD + entry.data.len()).next_multiple_of(RECORD_ALIGN)
 }
 
-pub fn push_record(into: &mut Buffer, entry: &Entry) {
+pub(crate) fn push_record(into: &mut Buffer, entry: &Entry) {
     let mut head = [0; RECORD];
     let mut writer = Writer { bytes: &mut head, at: 4 };
     writer.u32(u32::try_from(entry.data.len()).expect("the core bounds an entry far below 4 GiB"));
@@ -184,12 +184,12 @@ pub fn push_record(into: &mut Buffer, entry: &Entry) {
     into.pad_to(RECORD_ALIGN);
 }
 
-pub fn body_is_whole(header: &Header, body: &[u8]) -> bool {
+pub(crate) fn body_is_whole(header: &Header, body: &[u8]) -> bool {
     crc32fast::hash(body) == header.body_crc
 }
 
 /// Decodes the records of a batch. All of them must be there and consecutive (law 3).
-pub fn decode_records(header: &Header, body: &[u8]) -> Option<Vec<Entry>> {
+pub(crate) fn decode_records(header: &Header, body: &[u8]) -> Option<Vec<Entry>> {
     let mut entries = Vec::with_capacity((header.count as usize).min(body.len() / RECORD));
     let mut rest = body;
     let mut index = header.first;
@@ -205,7 +205,7 @@ pub fn decode_records(header: &Header, body: &[u8]) -> Option<Vec<Entry>> {
 
 /// The intact records of a damaged batch. A damaged record is skipped by its length. If the length
 /// is damaged too, the later records are lost.
-pub fn readable_records(header: &Header, body: &[u8]) -> Vec<Entry> {
+pub(crate) fn readable_records(header: &Header, body: &[u8]) -> Vec<Entry> {
     let (mut entries, mut rest) = (Vec::new(), body);
     for index in (header.first.0..).take(header.count as usize) {
         entries.extend(decode_record(rest, Index(index)).map(|(entry, _)| entry));
@@ -237,37 +237,37 @@ fn decode_record(bytes: &[u8], index: Index) -> Option<(Entry, usize)> {
 }
 
 /// Writes little-endian numbers one after the other.
-pub struct Writer<'a> {
+pub(super) struct Writer<'a> {
     pub bytes: &'a mut [u8],
     pub at: usize,
 }
 
 impl Writer<'_> {
-    pub fn u32(&mut self, value: u32) {
+    pub(super) fn u32(&mut self, value: u32) {
         self.bytes[self.at..self.at + 4].copy_from_slice(&value.to_le_bytes());
         self.at += 4;
     }
 
-    pub fn u64(&mut self, value: u64) {
+    pub(super) fn u64(&mut self, value: u64) {
         self.bytes[self.at..self.at + 8].copy_from_slice(&value.to_le_bytes());
         self.at += 8;
     }
 }
 
 /// Reads little-endian numbers one after the other. The caller has checked the length.
-pub struct Reader<'a> {
+pub(super) struct Reader<'a> {
     pub bytes: &'a [u8],
     pub at: usize,
 }
 
 impl Reader<'_> {
-    pub fn u32(&mut self) -> u32 {
+    pub(super) fn u32(&mut self) -> u32 {
         let bytes = &self.bytes[self.at..self.at + 4];
         self.at += 4;
         u32::from_le_bytes(bytes.try_into().expect("four bytes"))
     }
 
-    pub fn u64(&mut self) -> u64 {
+    pub(super) fn u64(&mut self) -> u64 {
         let bytes = &self.bytes[self.at..self.at + 8];
         self.at += 8;
         u64::from_le_bytes(bytes.try_into().expect("eight bytes"))

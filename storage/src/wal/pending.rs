@@ -20,7 +20,7 @@ use super::batch::{HEADER, push_record, record_len};
 use crate::disk::Buffer;
 
 #[derive(Debug)]
-pub struct Pending {
+pub(super) struct Pending {
     /// The encoded batch, with zeros for the header.
     pub buffer: Buffer,
     /// As [`Header::flags`](super::batch::Header).
@@ -38,7 +38,12 @@ pub struct Pending {
 
 impl Pending {
     /// An empty batch that follows the entry `prev`, in the memory of `buffer`.
-    pub fn new(mut buffer: Buffer, prev: Position, hard_state: HardState, seq: WalSeq) -> Pending {
+    pub(super) fn new(
+        mut buffer: Buffer,
+        prev: Position,
+        hard_state: HardState,
+        seq: WalSeq,
+    ) -> Pending {
         buffer.clear();
         buffer.extend(&[0; HEADER]);
         Pending {
@@ -55,13 +60,13 @@ impl Pending {
 
     /// Whether the append can join this batch: its entries must follow the batch's without a gap,
     /// and the batch must stay within `bytes_max` bytes (laws 1 and 2).
-    pub fn takes(&self, append: &Append, bytes_max: usize) -> bool {
+    pub(super) fn takes(&self, append: &Append, bytes_max: usize) -> bool {
         let next = Index(self.first.0 + u64::from(self.count));
         let follows = append.entries.first().is_none_or(|entry| entry.at.index == next);
         self.flags == 0 && follows && self.buffer.len() + bytes_of(append) <= bytes_max
     }
 
-    pub fn add(&mut self, append: &Append) {
+    pub(super) fn add(&mut self, append: &Append) {
         for entry in &append.entries {
             let next = self.first.0 + u64::from(self.count);
             assert_eq!(entry.at.index.0, next, "entries of one append are consecutive");
@@ -74,6 +79,6 @@ impl Pending {
     }
 }
 
-pub fn bytes_of(append: &Append) -> usize {
+pub(super) fn bytes_of(append: &Append) -> usize {
     append.entries.iter().map(record_len).sum()
 }

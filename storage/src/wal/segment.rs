@@ -25,36 +25,36 @@ use holdfast_core::id::{ClusterId, Incarnation, Index, MemberId};
 use super::batch::{FORMAT, HEADER, Reader, Writer};
 use crate::disk::{BLOCK, FileName};
 
-pub const FOLDER: &str = "wal";
+pub(super) const FOLDER: &str = "wal";
 /// The shortest file that has room for a batch. Any shorter file has been truncated.
-pub const LEN_MIN: u64 = (2 + LANES + 1) * BLOCK as u64;
+pub(crate) const LEN_MIN: u64 = (2 + LANES + 1) * BLOCK as u64;
 /// Successive descriptors are spread round-robin over this many blocks. This is also the most
 /// batches that may be in flight.
-pub const LANES: u64 = 4;
+pub(crate) const LANES: u64 = 4;
 /// Descriptors in one block.
-pub const SLOTS: u64 = (BLOCK / HEADER) as u64;
+pub(crate) const SLOTS: u64 = (BLOCK / HEADER) as u64;
 
 const MAGIC: u64 = u64::from_le_bytes(*b"HFWALSEG");
 const BLOCK_BYTES: u64 = BLOCK as u64;
 /// The size of a segment header without its zero padding, in bytes.
 const USED: usize = 96;
 
-pub fn file_name(sequence: u64) -> FileName {
+pub(super) fn file_name(sequence: u64) -> FileName {
     FileName::new(FOLDER, &format!("{sequence:016x}.seg"))
 }
 
-pub fn new_name(sequence: u64) -> FileName {
+pub(crate) fn new_name(sequence: u64) -> FileName {
     FileName::new(FOLDER, &format!("{sequence:016x}.new"))
 }
 
 /// The number in a segment's name; `None` for any other name.
-pub fn sequence_of(file: &FileName) -> Option<u64> {
+pub(crate) fn sequence_of(file: &FileName) -> Option<u64> {
     let sequence = u64::from_str_radix(file.name().strip_suffix(".seg")?, 16).ok()?;
     (file_name(sequence) == *file).then_some(sequence)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Geometry {
+pub(super) struct Geometry {
     /// The length of the file, in bytes.
     pub len: u64,
     /// Offset of the first batch.
@@ -63,7 +63,7 @@ pub struct Geometry {
 
 impl Geometry {
     /// The layout of a file of `len` bytes; `None` if no segment has this length.
-    pub fn of(len: u64) -> Option<Geometry> {
+    pub(super) fn of(len: u64) -> Option<Geometry> {
         if len < LEN_MIN || !len.is_multiple_of(BLOCK_BYTES) {
             return None;
         }
@@ -73,7 +73,7 @@ impl Geometry {
     }
 
     /// The layout of the shortest file with room for `bytes` bytes of batches.
-    pub fn holding(bytes: u64) -> Geometry {
+    pub(super) fn holding(bytes: u64) -> Geometry {
         let data_blocks = bytes.div_ceil(BLOCK_BYTES);
         let directory = data_blocks.div_ceil(SLOTS).next_multiple_of(LANES);
         let len = (2 + directory + data_blocks) * BLOCK_BYTES;
@@ -81,17 +81,17 @@ impl Geometry {
     }
 
     /// The size of the data area, in bytes.
-    pub fn room(&self) -> u64 {
+    pub(super) fn room(&self) -> u64 {
         self.len - self.data
     }
 
-    pub fn slots(&self) -> u64 {
+    pub(super) fn slots(&self) -> u64 {
         (self.data / BLOCK_BYTES - 2) * SLOTS
     }
 
     /// The place for the descriptor of the segment's `nth` batch (from 0): the offset of its block,
     /// and the offset within the block.
-    pub fn slot(&self, nth: u64) -> (u64, usize) {
+    pub(super) fn slot(&self, nth: u64) -> (u64, usize) {
         let group = nth / (LANES * SLOTS);
         let within = nth % (LANES * SLOTS);
         let block = 2 + group * LANES + within % LANES;
@@ -100,7 +100,7 @@ impl Geometry {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SegmentHeader {
+pub(super) struct SegmentHeader {
     pub cluster: ClusterId,
     pub member: MemberId,
     /// Identifies the process that began this segment.
@@ -123,7 +123,7 @@ pub struct SegmentHeader {
 
 /// Why a block contains no header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unreadable {
+pub(super) enum Unreadable {
     /// The block is zeroed or damaged.
     Nothing,
     /// A complete header of another version.
@@ -131,7 +131,7 @@ pub enum Unreadable {
 }
 
 impl SegmentHeader {
-    pub fn encode(&self) -> [u8; BLOCK] {
+    pub(super) fn encode(&self) -> [u8; BLOCK] {
         let mut bytes = [0; BLOCK];
         let mut writer = Writer { bytes: &mut bytes, at: 0 };
         writer.u64(MAGIC);
@@ -152,7 +152,7 @@ impl SegmentHeader {
         bytes
     }
 
-    pub fn decode(bytes: &[u8]) -> Result<SegmentHeader, Unreadable> {
+    pub(super) fn decode(bytes: &[u8]) -> Result<SegmentHeader, Unreadable> {
         let bytes = bytes.get(..USED).ok_or(Unreadable::Nothing)?;
         let mut reader = Reader { bytes, at: 0 };
         let (magic, crc, format) = (reader.u64(), reader.u32(), reader.u32());
@@ -179,7 +179,7 @@ impl SegmentHeader {
 
 /// The `uuid` of a new segment. It is unique, because a process never begins two segments with the
 /// same batch number, and each process has its own incarnation.
-pub fn life(incarnation: Incarnation, first_number: u64) -> u64 {
+pub(super) fn life(incarnation: Incarnation, first_number: u64) -> u64 {
     mix(incarnation.0 ^ mix(first_number))
 }
 

@@ -17,7 +17,7 @@ use holdfast_core::id::Index;
 
 /// The entries of one batch that still belong to the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Span {
+pub(super) struct Span {
     pub first: Index,
     /// Last index of the batch that still belongs to the log.
     pub last: Index,
@@ -29,10 +29,10 @@ pub struct Span {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Spans(VecDeque<Span>);
+pub(super) struct Spans(VecDeque<Span>);
 
 impl Spans {
-    pub fn truncate(&mut self, first: Index) {
+    pub(super) fn truncate(&mut self, first: Index) {
         while self.0.back().is_some_and(|span| span.first >= first) {
             self.0.pop_back();
         }
@@ -42,33 +42,33 @@ impl Spans {
     }
 
     /// Adds a batch at the end. It replaces the entries from its first index on.
-    pub fn push(&mut self, span: Span) {
+    pub(super) fn push(&mut self, span: Span) {
         self.truncate(span.first);
         self.0.push_back(span);
     }
 
-    pub fn clear(&mut self) {
+    pub(super) fn clear(&mut self) {
         self.0.clear();
     }
 
-    pub fn first(&self) -> Option<Index> {
+    pub(super) fn first(&self) -> Option<Index> {
         self.0.front().map(|span| span.first)
     }
 
     /// The spans from the one that contains the entry `from` on. Empty if no span contains it.
-    pub fn from(&self, from: Index) -> impl Iterator<Item = &Span> {
+    pub(super) fn from(&self, from: Index) -> impl Iterator<Item = &Span> {
         let at = self.0.partition_point(|span| span.last < from);
         let holds = self.0.get(at).is_some_and(|span| span.first <= from);
         self.0.range(if holds { at } else { self.0.len() }..)
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = &Span> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Span> {
         self.0.iter()
     }
 
     /// Removes the spans of the oldest segment, unless it has an entry above `upto`. Returns
     /// whether it did.
-    pub fn purge(&mut self, sequence: u64, upto: Index) -> bool {
+    pub(super) fn purge(&mut self, sequence: u64, upto: Index) -> bool {
         let inside = self.0.iter().take_while(|span| span.sequence == sequence);
         let (count, last) = inside.fold((0, Index(0)), |(count, _), span| (count + 1, span.last));
         if last > upto {

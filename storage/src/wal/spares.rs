@@ -31,14 +31,14 @@ use super::segment::{Geometry, file_name, new_name};
 use crate::disk::DiskOp;
 
 /// The largest number of spares. Old segments beyond it are removed.
-pub const READY_MAX: usize = 2;
+pub(crate) const READY_MAX: usize = 2;
 
 /// Written bytes are counted over this many calls of [`Spares::tick`].
 const COUNTED_PERIODS: u32 = 20;
 
 /// A segment file that is ready for the log, or is being prepared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Spare {
+pub(super) struct Spare {
     /// The number in its name.
     pub sequence: u64,
     pub geometry: Geometry,
@@ -51,7 +51,7 @@ enum Step {
 }
 
 #[derive(Debug)]
-pub struct Spares {
+pub(super) struct Spares {
     /// The layout of new files. Its length is the usual length, which grows with the load.
     geometry: Geometry,
     /// The limit up to which the usual length grows.
@@ -69,7 +69,7 @@ pub struct Spares {
 
 impl Spares {
     /// No spares. New files are numbered from `next_sequence`.
-    pub fn new(options: &WalOptions, next_sequence: u64) -> Spares {
+    pub(super) fn new(options: &WalOptions, next_sequence: u64) -> Spares {
         let first = options.first_segment_bytes.min(options.segment_bytes);
         Spares {
             geometry: Geometry::of(first).expect("the options were checked"),
@@ -84,7 +84,7 @@ impl Spares {
     }
 
     /// Doubles the length of new files until it reaches `len` or `len_max`.
-    pub fn grow_to(&mut self, len: u64) {
+    pub(crate) fn grow_to(&mut self, len: u64) {
         let len_max = self.len_max;
         while self.geometry.len < len.min(len_max) {
             let doubled = Geometry::of(len_max.min(2 * self.geometry.len));
@@ -94,17 +94,17 @@ impl Spares {
 
     /// Call this when the log has begun a segment of `len` bytes. `log_bytes` is the size of the
     /// log including that segment.
-    pub fn entered(&mut self, len: u64, log_bytes: u64) {
+    pub(super) fn entered(&mut self, len: u64, log_bytes: u64) {
         let wanted = self.written_bytes.unwrap_or(0).max(log_bytes / 32);
         self.grow_to(wanted.min(2 * len));
     }
 
-    pub fn count_batch(&mut self, bytes: u64) {
+    pub(crate) fn count_batch(&mut self, bytes: u64) {
         self.written_bytes = self.written_bytes.map(|written| written + bytes);
     }
 
     /// Call this every half second.
-    pub fn tick(&mut self) {
+    pub(super) fn tick(&mut self) {
         if self.periods == 0 {
             self.written_bytes = Some(0);
         }
@@ -112,23 +112,23 @@ impl Spares {
     }
 
     /// Takes a spare that has room for a batch of `bytes` bytes.
-    pub fn take(&mut self, bytes: u64) -> Option<Spare> {
+    pub(super) fn take(&mut self, bytes: u64) -> Option<Spare> {
         let at = self.ready.iter().position(|spare| spare.geometry.room() >= bytes)?;
         Some(self.ready.remove(at))
     }
 
     /// Whether a file of this layout can become a spare.
-    pub fn accepts(&self, geometry: Geometry) -> bool {
+    pub(super) fn accepts(&self, geometry: Geometry) -> bool {
         geometry.len <= self.len_max && self.ready.len() < READY_MAX
     }
 
     /// Whether `len` is the current length of new files, or one that they may still grow to.
-    pub fn is_usual(&self, len: u64) -> bool {
+    pub(super) fn is_usual(&self, len: u64) -> bool {
         (self.geometry.len..=self.len_max).contains(&len)
     }
 
     /// A lower bound for the bytes that are freed by purging segments of these lengths, in this order.
-    pub fn freed_by(&self, lengths: impl Iterator<Item = u64>) -> u64 {
+    pub(crate) fn freed_by(&self, lengths: impl Iterator<Item = u64>) -> u64 {
         let mut wanted = READY_MAX.saturating_sub(self.ready.len());
         let is_removed = |len: &u64| {
             let is_kept = wanted > 0 && *len <= self.len_max;
@@ -138,35 +138,35 @@ impl Spares {
         lengths.filter(is_removed).sum()
     }
 
-    pub fn add(&mut self, spare: Spare) {
+    pub(super) fn add(&mut self, spare: Spare) {
         self.ready.push(spare);
     }
 
-    pub fn ready(&self) -> &[Spare] {
+    pub(super) fn ready(&self) -> &[Spare] {
         &self.ready
     }
 
     /// Forgets a spare. Returns whether it was one.
-    pub fn remove(&mut self, sequence: u64) -> bool {
+    pub(super) fn remove(&mut self, sequence: u64) -> bool {
         self.ready.extract_if(.., |spare| spare.sequence == sequence).count() > 0
     }
 
     /// The size of the largest batch that fits into a usual segment, in bytes.
-    pub fn room(&self) -> u64 {
+    pub(super) fn room(&self) -> u64 {
         self.geometry.room()
     }
 
-    pub fn is_ready(&self) -> bool {
+    pub(super) fn is_ready(&self) -> bool {
         !self.ready.is_empty()
     }
 
     /// Whether no spare is ready, and none is being made.
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.ready.is_empty() && self.making.is_none()
     }
 
     /// Begins to make a file for a batch of `bytes`, unless one is being made or the disk is full.
-    pub fn make(&mut self, bytes: u64) -> Option<DiskOp> {
+    pub(super) fn make(&mut self, bytes: u64) -> Option<DiskOp> {
         if self.full || self.making.is_some() {
             return None;
         }
@@ -180,7 +180,7 @@ impl Spares {
 
     /// Handles a completed step in creating a spare. Returns the next step, or `None` when the
     /// spare is ready.
-    pub fn made(&mut self) -> Option<DiskOp> {
+    pub(super) fn made(&mut self) -> Option<DiskOp> {
         let (spare, step) = self.making.take().expect("an order was out");
         match step {
             Step::Create => {
@@ -195,24 +195,24 @@ impl Spares {
         }
     }
 
-    pub fn is_renaming(&self) -> bool {
+    pub(crate) fn is_renaming(&self) -> bool {
         matches!(self.making, Some((_, Step::Rename)))
     }
 
     /// Forgets the file that is being made. Returns the size of the largest batch that would have
     /// fitted into it.
-    pub fn abandon(&mut self) -> u64 {
+    pub(super) fn abandon(&mut self) -> u64 {
         self.making.take().expect("an order was out").0.geometry.room()
     }
 
     /// Handles a full disk. Returns the operation that removes the partly made file.
-    pub fn fail_full(&mut self) -> DiskOp {
+    pub(crate) fn fail_full(&mut self) -> DiskOp {
         let (spare, _) = self.making.take().expect("an order was out");
         self.full = true;
         DiskOp::Remove { file: new_name(spare.sequence) }
     }
 
-    pub fn retry(&mut self) {
+    pub(super) fn retry(&mut self) {
         self.full = false;
     }
 }

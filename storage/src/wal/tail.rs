@@ -18,7 +18,7 @@ use crate::disk::BLOCK;
 
 /// The end of the log in its current segment.
 #[derive(Debug)]
-pub struct Tail {
+pub(super) struct Tail {
     geometry: Geometry,
     at: u64,
     nth: u64,
@@ -27,12 +27,12 @@ pub struct Tail {
 }
 
 impl Tail {
-    pub fn new(geometry: Geometry) -> Tail {
+    pub(super) fn new(geometry: Geometry) -> Tail {
         Tail { geometry, at: geometry.data, nth: 0, lanes: vec![0; LANES as usize * BLOCK] }
     }
 
     /// Resumes a segment with this directory. It already has `nth` batches, which end at offset `at`.
-    pub fn resume(geometry: Geometry, at: u64, nth: u64, directory: &[u8]) -> Tail {
+    pub(super) fn resume(geometry: Geometry, at: u64, nth: u64, directory: &[u8]) -> Tail {
         let mut tail = Tail { at, nth, ..Tail::new(geometry) };
         let start = (nth / (LANES * SLOTS)) as usize * tail.lanes.len();
         if !nth.is_multiple_of(LANES * SLOTS) {
@@ -43,21 +43,21 @@ impl Tail {
         tail
     }
 
-    pub fn has_room(&self, bytes: u64) -> bool {
+    pub(super) fn has_room(&self, bytes: u64) -> bool {
         bytes <= self.geometry.len - self.at
     }
 
-    pub fn is_new(&self) -> bool {
+    pub(super) fn is_new(&self) -> bool {
         self.nth == 0
     }
 
-    pub fn at(&self) -> u64 {
+    pub(super) fn at(&self) -> u64 {
         self.at
     }
 
     /// Reserves room for a batch of `bytes` bytes, and records its descriptor. If that fills a
     /// directory block, returns the block's offset and bytes, which must be written with the batch.
-    pub fn place(&mut self, bytes: u64, header: &[u8; HEADER]) -> Option<(u64, &[u8])> {
+    pub(super) fn place(&mut self, bytes: u64, header: &[u8; HEADER]) -> Option<(u64, &[u8])> {
         assert!(self.has_room(bytes), "the caller made sure of room");
         if self.nth.is_multiple_of(LANES * SLOTS) {
             self.lanes.fill(0);
@@ -72,7 +72,7 @@ impl Tail {
 
     /// The directory blocks that were not written yet, and their offsets. Call this when the
     /// segment is full.
-    pub fn end(&self) -> impl Iterator<Item = (u64, &[u8])> {
+    pub(super) fn end(&self) -> impl Iterator<Item = (u64, &[u8])> {
         let placed = self.nth % (LANES * SLOTS);
         // Descriptors are spread round-robin, so only the last `LANES` batches of a group fill a block.
         let unwritten = placed.saturating_sub(LANES * (SLOTS - 1))..placed.min(LANES);

@@ -16,32 +16,32 @@ use std::collections::VecDeque;
 use holdfast_core::id::{Index, Position, Term};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Terms {
+pub(super) struct Terms {
     runs: VecDeque<Position>,
     last: Index,
 }
 
 impl Terms {
-    pub fn new(base: Position) -> Terms {
+    pub(super) fn new(base: Position) -> Terms {
         Terms { runs: [base].into(), last: base.index }
     }
 
     /// The lowest position whose term is known.
-    pub fn base(&self) -> Position {
+    pub(super) fn base(&self) -> Position {
         self.runs[0]
     }
 
     /// The base, then the first position of each later term.
-    pub fn runs(&self) -> Vec<Position> {
+    pub(super) fn runs(&self) -> Vec<Position> {
         self.runs.iter().copied().collect()
     }
 
-    pub fn last(&self) -> Position {
+    pub(super) fn last(&self) -> Position {
         let run = self.runs.back().expect("law 1: there is the base");
         Position { term: run.term, index: self.last }
     }
 
-    pub fn at(&self, index: Index) -> Option<Term> {
+    pub(super) fn at(&self, index: Index) -> Option<Term> {
         let above = self.runs.partition_point(|run| run.index <= index);
         let known = above > 0 && index <= self.last;
         known.then(|| self.runs[above - 1].term)
@@ -49,7 +49,7 @@ impl Terms {
 
     /// Removes the entries from `first` on. If `first` is not above the base, the entry before it
     /// becomes the base.
-    pub fn truncate(&mut self, first: Index, prev_term: Term) {
+    pub(super) fn truncate(&mut self, first: Index, prev_term: Term) {
         while self.runs.back().is_some_and(|run| run.index >= first) {
             self.runs.pop_back();
         }
@@ -60,7 +60,7 @@ impl Terms {
         self.last = before;
     }
 
-    pub fn push(&mut self, at: Position) {
+    pub(super) fn push(&mut self, at: Position) {
         if self.last().term != at.term {
             self.runs.push_back(at);
         }
@@ -69,7 +69,7 @@ impl Terms {
 
     /// Adds entries up to `last`. `runs` has the first position of each of their terms. Existing
     /// entries stay.
-    pub fn extend(&mut self, runs: &[Position], last: Index) {
+    pub(super) fn extend(&mut self, runs: &[Position], last: Index) {
         for run in runs.iter().filter(|run| run.index > self.last) {
             if self.last().term != run.term {
                 self.runs.push_back(*run);
@@ -79,7 +79,7 @@ impl Terms {
     }
 
     /// Moves the base up to `upto`, or to the last entry if that is lower.
-    pub fn forget(&mut self, upto: Index) {
+    pub(super) fn forget(&mut self, upto: Index) {
         let upto = upto.min(self.last);
         let Some(term) = self.at(upto) else { return };
         while self.runs.front().is_some_and(|run| run.index <= upto) {

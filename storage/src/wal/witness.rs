@@ -54,7 +54,7 @@ const COPIES: u64 = 2;
 
 /// A durable batch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Reached {
+pub(crate) struct Reached {
     pub number: u64,
     /// The number in the name of its segment.
     pub sequence: u64,
@@ -78,7 +78,7 @@ struct Content {
 
 impl Reached {
     /// The batch with this header, in the segment with the number `sequence`.
-    pub fn of(header: &Header, sequence: u64) -> Reached {
+    pub(crate) fn of(header: &Header, sequence: u64) -> Reached {
         let vote = Some((header.hard_state.term, header.hard_state.vote));
         let (number, last, seq) = (header.number, header.last().index, header.seq);
         Reached { number, sequence, last, seq, vote }
@@ -169,7 +169,7 @@ impl Content {
 }
 
 #[derive(Debug, Default)]
-pub struct Witness {
+pub(crate) struct Witness {
     /// The length of the file; `None` if it does not exist.
     len: Option<u64>,
     /// The copy that is written next.
@@ -193,12 +193,12 @@ pub struct Witness {
 }
 
 impl Witness {
-    pub fn file() -> FileName {
+    pub(crate) fn file() -> FileName {
         FileName::new(FOLDER, "end")
     }
 
     /// Reads the file, if it is among the `files` of the log. Also returns the batch that it names.
-    pub fn read(
+    pub(crate) fn read(
         disk: &dyn Disk,
         files: &[(FileName, u64)],
         identity: &WalIdentity,
@@ -266,7 +266,7 @@ impl Witness {
     }
 
     /// The ids of the cluster, the member and its data directory, if a valid copy has them.
-    pub fn owner(disk: &dyn Disk) -> Option<(ClusterId, MemberId, u64)> {
+    pub(crate) fn owner(disk: &dyn Disk) -> Option<(ClusterId, MemberId, u64)> {
         let copies = Content::read_both(|offset, into| disk.read(&Witness::file(), offset, into));
         let copy = copies.ok()?.into_iter().flatten().find(|copy| copy.birth != 0)?;
         Some((copy.owner.0, copy.owner.1, copy.birth))
@@ -286,7 +286,7 @@ impl Witness {
     }
 
     /// Whether a durable copy names this batch or a later one.
-    pub fn covers(&self, number: u64) -> bool {
+    pub(crate) fn covers(&self, number: u64) -> bool {
         self.named.number >= number
     }
 

@@ -17,7 +17,7 @@ use holdfast_storage::engine::files_behind;
 const SECTOR: usize = 512;
 
 #[derive(Default)]
-pub struct FaultyDisk {
+pub(crate) struct FaultyDisk {
     files: Mutex<MemoryDisk>,
     /// The durable content of the files that were written since their last sync.
     unsynced: Mutex<Image>,
@@ -34,14 +34,14 @@ pub struct FaultyDisk {
 
 impl FaultyDisk {
     /// Kills the process. The operations `under_way` were not completed.
-    pub fn kill(&self, under_way: Vec<DiskOp>, rng: &mut Rng) {
+    pub(crate) fn kill(&self, under_way: Vec<DiskOp>, rng: &mut Rng) {
         for op in under_way {
             self.perform_partly(op, rng);
         }
     }
 
     /// The disk as a power cut may leave it. The operations `under_way` were not completed.
-    pub fn crash(&self, under_way: Vec<DiskOp>, rng: &mut Rng) -> FaultyDisk {
+    pub(crate) fn crash(&self, under_way: Vec<DiskOp>, rng: &mut Rng) -> FaultyDisk {
         self.kill(under_way, rng);
         let (mut image, unsynced) = (self.files().image(), self.unsynced());
         for (file, bytes) in &mut image {
@@ -63,46 +63,46 @@ impl FaultyDisk {
         self.unsynced.lock().unwrap()
     }
 
-    pub fn set_full(&self, full: bool) {
+    pub(crate) fn set_full(&self, full: bool) {
         self.full.store(full, Ordering::Relaxed);
     }
 
-    pub fn names(&self) -> Vec<String> {
+    pub(crate) fn names(&self) -> Vec<String> {
         self.list("data").unwrap().iter().map(|(file, _)| file.0.to_string()).collect()
     }
 
-    pub fn find(&self, suffix: &str) -> FileName {
+    pub(crate) fn find(&self, suffix: &str) -> FileName {
         FileName(self.names().into_iter().find(|name| name.ends_with(suffix)).unwrap().into())
     }
 
     /// Changes the content of a file without the engine's knowledge.
-    pub fn damage(&self, file: &FileName, change: impl FnOnce(&mut Vec<u8>)) {
+    pub(crate) fn damage(&self, file: &FileName, change: impl FnOnce(&mut Vec<u8>)) {
         let mut image = self.files().image();
         change(image.get_mut(file).expect("the file exists"));
         *self.files() = MemoryDisk::from_image(image);
         self.unsynced().remove(file);
     }
 
-    pub fn copy(&self) -> FaultyDisk {
+    pub(crate) fn copy(&self) -> FaultyDisk {
         FaultyDisk::of(self.files().image(), self.unsynced().clone())
     }
 
-    pub fn bytes(&self, file: &FileName) -> Vec<u8> {
+    pub(crate) fn bytes(&self, file: &FileName) -> Vec<u8> {
         let mut bytes = vec![0; self.len(file)];
         self.files().read(file, 0, &mut bytes).unwrap();
         bytes
     }
 
-    pub fn remove(&self, file: &FileName) {
+    pub(crate) fn remove(&self, file: &FileName) {
         self.perform(DiskOp::Remove { file: file.clone() }).unwrap();
     }
 
-    pub fn len(&self, file: &FileName) -> usize {
+    pub(crate) fn len(&self, file: &FileName) -> usize {
         let mut files = self.list(file.folder()).unwrap().into_iter();
         files.find(|(name, _)| name == file).expect("the file exists").1 as usize
     }
 
-    pub fn reads(&self) -> u64 {
+    pub(crate) fn reads(&self) -> u64 {
         self.reads.load(Ordering::Relaxed)
     }
 

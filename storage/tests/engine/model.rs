@@ -10,7 +10,7 @@ use holdfast_core::store::{Batch, Change, Mark, Record, Row, Table, View};
 use holdfast_core::support::rng::Rng;
 
 #[derive(Clone, Debug)]
-pub struct Model {
+pub(crate) struct Model {
     pub mark: Mark,
     pub rows: BTreeMap<Vec<u8>, Row>,
     pub records: BTreeMap<RevSub, Record>,
@@ -18,7 +18,7 @@ pub struct Model {
 }
 
 impl Model {
-    pub fn new() -> Model {
+    pub(crate) fn new() -> Model {
         Model {
             mark: Mark::EMPTY,
             rows: BTreeMap::new(),
@@ -28,7 +28,7 @@ impl Model {
     }
 
     /// The next random batch. The model has applied it already.
-    pub fn batch(&mut self, rng: &mut Rng) -> Batch {
+    pub(crate) fn batch(&mut self, rng: &mut Rng) -> Batch {
         let applied = Position::new(self.mark.applied.index.0 + rng.between(1, 3), 7);
         let mut batch = Batch::new(Mark { applied, ..self.mark });
         for _ in 0..rng.below(6) {
@@ -52,7 +52,7 @@ impl Model {
 
     /// Compacts at a revision, and adds all resulting changes to `batch`. Does nothing if the store
     /// is compacted there already.
-    pub fn compact(&mut self, at: Revision, batch: &mut Batch) {
+    pub(crate) fn compact(&mut self, at: Revision, batch: &mut Batch) {
         if at <= self.mark.compacted {
             return;
         }
@@ -72,7 +72,7 @@ impl Model {
 
     /// The records that can be read: those from the compacted revision on, and the version that
     /// each key had at that revision.
-    pub fn readable(&self) -> BTreeMap<RevSub, Record> {
+    pub(crate) fn readable(&self) -> BTreeMap<RevSub, Record> {
         let compacted = self.mark.compacted;
         let next: BTreeMap<RevSub, RevSub> =
             self.records.values().filter_map(|record| Some((record.prev?, record.at))).collect();
@@ -85,7 +85,7 @@ impl Model {
     }
 
     /// A put or deletion of `key`. The model has applied it already.
-    pub fn write(&mut self, key: Vec<u8>, at: RevSub, rng: &mut Rng) -> Change {
+    pub(crate) fn write(&mut self, key: Vec<u8>, at: RevSub, rng: &mut Rng) -> Change {
         let old = self.rows.get(&key).copied();
         let live = old.filter(|row| !row.is_tombstone());
         let tombstone = live.is_some() && rng.chance(30);
@@ -132,7 +132,7 @@ impl Model {
     }
 
     /// Asserts that every function of `view` shows exactly this state.
-    pub fn assert_equal(&self, view: &dyn View) {
+    pub(crate) fn assert_equal(&self, view: &dyn View) {
         assert_eq!(view.mark(), self.mark);
         for (key, row) in &self.rows {
             assert_eq!(view.row(key), Some(*row), "row of {:?}", key.len());
@@ -203,7 +203,7 @@ impl Model {
     }
 }
 
-pub fn scan(view: &dyn View, range: &KeyRange) -> Vec<(Vec<u8>, Row)> {
+pub(crate) fn scan(view: &dyn View, range: &KeyRange) -> Vec<(Vec<u8>, Row)> {
     let mut found = Vec::new();
     view.scan(range, &mut |key, row| {
         found.push((key.to_vec(), *row));
@@ -212,7 +212,7 @@ pub fn scan(view: &dyn View, range: &KeyRange) -> Vec<(Vec<u8>, Row)> {
     found
 }
 
-pub fn records(view: &dyn View, from: RevSub) -> Vec<Record> {
+pub(crate) fn records(view: &dyn View, from: RevSub) -> Vec<Record> {
     let mut found = Vec::new();
     let result = view.records(from, &mut |record| {
         found.push(record.clone());

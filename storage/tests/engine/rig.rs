@@ -17,7 +17,7 @@ use holdfast_storage::engine::{
 use super::faulty_disk::FaultyDisk;
 use super::model::{Model, records};
 
-pub struct Rig {
+pub(crate) struct Rig {
     pub disk: Arc<FaultyDisk>,
     pub engine: Engine,
     pub model: Model,
@@ -30,13 +30,13 @@ pub struct Rig {
     pub formats: Formats,
 }
 
-pub fn identity(member: u64) -> EngineIdentity {
+pub(crate) fn identity(member: u64) -> EngineIdentity {
     EngineIdentity { cluster: ClusterId(0xc), member: MemberId(member) }
 }
 
 /// The options for a seed. Most seeds split a checkpoint into small pieces, so that its files end
 /// both at and between piece boundaries.
-pub fn options(seed: u64) -> EngineOptions {
+pub(crate) fn options(seed: u64) -> EngineOptions {
     let sizes = match seed % 4 {
         3 => Sizes::default(),
         nth => Sizes {
@@ -58,17 +58,17 @@ pub fn options(seed: u64) -> EngineOptions {
     }
 }
 
-pub fn meta(at: Position) -> SnapshotMeta {
+pub(crate) fn meta(at: Position) -> SnapshotMeta {
     SnapshotMeta { at, voters: vec![MemberId(1), MemberId(2)], learners: vec![MemberId(3)] }
 }
 
 /// The logical bytes of a record.
-pub fn counts_for(record: &Record) -> u64 {
+pub(crate) fn counts_for(record: &Record) -> u64 {
     record.kv.len() as u64 + 48
 }
 
 impl Rig {
-    pub fn new(member: u64, rng: &mut Rng) -> Rig {
+    pub(crate) fn new(member: u64, rng: &mut Rng) -> Rig {
         let disk = Arc::new(FaultyDisk::default());
         let mut model = Model::new();
         let genesis = model.batch(rng);
@@ -81,7 +81,7 @@ impl Rig {
 
     /// Member 1 after applying this many batches. A checkpoint follows each batch with the given
     /// probability in percent, and always follows the last.
-    pub fn lived(batches: u64, checkpoints_percent: u64, rng: &mut Rng) -> Rig {
+    pub(crate) fn lived(batches: u64, checkpoints_percent: u64, rng: &mut Rng) -> Rig {
         let mut rig = Rig::new(1, rng);
         for _ in 0..batches {
             rig.absorb(rng);
@@ -93,7 +93,7 @@ impl Rig {
         rig
     }
 
-    pub fn empty(member: u64, seed: u64) -> Rig {
+    pub(crate) fn empty(member: u64, seed: u64) -> Rig {
         let disk = Arc::new(FaultyDisk::default());
         let genesis = Batch::new(Mark::EMPTY);
         let meta = meta(Position::default());
@@ -116,18 +116,18 @@ impl Rig {
         }
     }
 
-    pub fn absorb(&mut self, rng: &mut Rng) {
+    pub(crate) fn absorb(&mut self, rng: &mut Rng) {
         let mut batch = self.model.batch(rng);
         self.engine.absorb(&mut batch);
     }
 
-    pub fn publish(&mut self) {
+    pub(crate) fn publish(&mut self) {
         drop(self.engine.publish());
         self.published = self.model.clone();
     }
 
     /// Begins a checkpoint. Whether it reclaims space alternates with the revision.
-    pub fn begin_checkpoint(&mut self) -> bool {
+    pub(crate) fn begin_checkpoint(&mut self) -> bool {
         self.begin(by_turns(self.published.mark))
     }
 
@@ -144,7 +144,7 @@ impl Rig {
     }
 
     /// Orders the removal of the state's files. Returns false if the engine refuses that.
-    pub fn discard_state(&mut self) -> bool {
+    pub(crate) fn discard_state(&mut self) -> bool {
         let mut ops = Vec::new();
         let is_discarded = self.engine.discard_state(&mut ops);
         self.ops.extend(ops);
@@ -152,14 +152,14 @@ impl Rig {
     }
 
     /// Performs the oldest waiting operation.
-    pub fn complete_one(&mut self) -> Vec<EngineEvent> {
+    pub(crate) fn complete_one(&mut self) -> Vec<EngineEvent> {
         let Some((token, op)) = self.ops.pop_front() else { return Vec::new() };
         let result = self.disk.perform(op);
         self.complete(token, result)
     }
 
     /// Lets the oldest waiting operation fail, perhaps after it was partly done.
-    pub fn fail_one(&mut self, kind: io::ErrorKind, rng: &mut Rng) -> Vec<EngineEvent> {
+    pub(crate) fn fail_one(&mut self, kind: io::ErrorKind, rng: &mut Rng) -> Vec<EngineEvent> {
         let Some((token, op)) = self.ops.pop_front() else { return Vec::new() };
         self.disk.kill(vec![op], rng);
         self.complete(token, Err(kind.into()))
@@ -184,7 +184,7 @@ impl Rig {
         events
     }
 
-    pub fn tick(&mut self, out: &mut Vec<(MemberId, Transfer)>) -> Vec<EngineEvent> {
+    pub(crate) fn tick(&mut self, out: &mut Vec<(MemberId, Transfer)>) -> Vec<EngineEvent> {
         let mut ops = Vec::new();
         let events = self.engine.tick(out, &mut ops);
         self.ops.extend(ops);
@@ -192,7 +192,7 @@ impl Rig {
     }
 
     /// Performs all waiting operations, and those that follow from them.
-    pub fn perform_all(&mut self) -> Vec<EngineEvent> {
+    pub(crate) fn perform_all(&mut self) -> Vec<EngineEvent> {
         let mut events = Vec::new();
         while !self.ops.is_empty() {
             events.extend(self.complete_one());
@@ -202,12 +202,12 @@ impl Rig {
 
     /// Makes a complete checkpoint of the current state. Whether it reclaims space alternates with
     /// the revision.
-    pub fn checkpoint(&mut self) {
+    pub(crate) fn checkpoint(&mut self) {
         self.save(by_turns(self.model.mark));
     }
 
     /// Like `checkpoint`, with the given kind of reclaiming.
-    pub fn save(&mut self, reclaim: Reclaim) {
+    pub(crate) fn save(&mut self, reclaim: Reclaim) {
         self.publish();
         assert!(self.begin(reclaim));
         let events = self.perform_all();
@@ -216,27 +216,27 @@ impl Rig {
 
     /// Cuts the power, and opens the engine again. Everything that was not in a durable checkpoint
     /// is lost.
-    pub fn crash(&mut self, rng: &mut Rng) {
+    pub(crate) fn crash(&mut self, rng: &mut Rng) {
         let under_way = self.ops.drain(..).map(|(_, op)| op).collect();
         self.disk = Arc::new(self.disk.crash(under_way, rng));
         self.reopen(rng.next());
     }
 
-    pub fn open(&self, seed: u64) -> Engine {
+    pub(crate) fn open(&self, seed: u64) -> Engine {
         let identity = Engine::identity(&*self.disk).expect("a superblock is there");
         Engine::open(self.disk.clone(), identity, options(seed)).expect("it opens")
     }
 
     /// Kills the process, and opens the engine again. All written data is still there, synced or
     /// not. A later power cut may remove unsynced data.
-    pub fn kill(&mut self, rng: &mut Rng) {
+    pub(crate) fn kill(&mut self, rng: &mut Rng) {
         let under_way = self.ops.drain(..).map(|(_, op)| op).collect();
         self.disk.kill(under_way, rng);
         self.reopen(rng.next());
     }
 
     /// Opens the engine again on the unchanged disk.
-    pub fn reopen(&mut self, seed: u64) {
+    pub(crate) fn reopen(&mut self, seed: u64) {
         self.engine = self.open(seed);
         let mark = self.engine.mark();
         if mark != self.durable.mark {
@@ -251,11 +251,11 @@ impl Rig {
         self.assert_no_leftovers();
     }
 
-    pub fn assert_engine_equal(&self) {
+    pub(crate) fn assert_engine_equal(&self) {
         self.model.assert_equal(&self.engine);
     }
 
-    pub fn assert_equal(&self) {
+    pub(crate) fn assert_equal(&self) {
         self.assert_engine_equal();
         self.published.assert_equal(&self.engine.snapshot());
         let kept: u64 = records(&self.engine, RevSub::default()).iter().map(counts_for).sum();
@@ -264,7 +264,7 @@ impl Rig {
 
     /// Asserts that the only files are one superblock, one manifest, one page file, value files and
     /// change files.
-    pub fn assert_no_leftovers(&self) {
+    pub(crate) fn assert_no_leftovers(&self) {
         let names = self.disk.names();
         let count = |suffix| names.iter().filter(|name| name.ends_with(suffix)).count();
         let counts = (count("superblock"), count(".manifest"), count(".pages"));

@@ -33,13 +33,13 @@ enum SortKey {
 }
 
 impl Sorted {
-    pub fn new(range: &Range) -> Sorted {
+    pub(super) fn new(range: &Range) -> Sorted {
         let (target, descend) = (range.target, range.order == SortOrder::Descend);
         Sorted { target, descend, limit: limit_of(range), keys: BTreeMap::new() }
     }
 
     /// Adds the key that was found at index `place`. Returns the key that the limit evicts, if any.
-    pub fn put(&mut self, found: Found, place: usize) -> Option<Found> {
+    pub(super) fn put(&mut self, found: Found, place: usize) -> Option<Found> {
         let place = place as i64;
         let place = if self.descend { -place } else { place };
         self.keys.insert((sort_key(self.target, &found), place), found);
@@ -48,13 +48,13 @@ impl Sorted {
         full.then(last).flatten().map(|(_, found)| found)
     }
 
-    pub fn take(&mut self) -> Option<Found> {
+    pub(super) fn take(&mut self) -> Option<Found> {
         let first = if self.descend { self.keys.pop_last() } else { self.keys.pop_first() };
         first.map(|(_, found)| found)
     }
 
     /// Bytes of memory, without those of the pairs.
-    pub fn kept(&self) -> usize {
+    pub(super) fn kept(&self) -> usize {
         self.keys.len() * size_of::<(Place, Found)>()
     }
 }

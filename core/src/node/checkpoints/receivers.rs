@@ -29,11 +29,11 @@ pub(in crate::node) struct SnapshotReceivers {
 }
 
 impl SnapshotReceivers {
-    pub fn offered(&mut self, to: MemberId, snapshot: Index) {
+    pub(crate) fn offered(&mut self, to: MemberId, snapshot: Index) {
         self.reached.insert(to, snapshot);
     }
 
-    pub fn forget(&mut self, follower: MemberId) {
+    pub(crate) fn forget(&mut self, follower: MemberId) {
         self.reached.remove(&follower);
     }
 

@@ -23,7 +23,7 @@ pub(super) struct RecentEntries {
 }
 
 impl RecentEntries {
-    pub fn push(&mut self, index: Index, bytes: u64, bytes_max: u64) {
+    pub(super) fn push(&mut self, index: Index, bytes: u64, bytes_max: u64) {
         match self.groups.back_mut() {
             Some(group) if group.1 < bytes_max / GROUPS => *group = (index, group.1 + bytes),
             _ => self.groups.push_back((index, bytes)),
@@ -37,13 +37,13 @@ impl RecentEntries {
     }
 
     /// An upper bound for the bytes of the entries after `index`; `None` if they exceed the limit.
-    pub fn bytes_after(&self, index: Index) -> Option<u64> {
+    pub(super) fn bytes_after(&self, index: Index) -> Option<u64> {
         let later = self.groups.iter().filter(|(last, _)| *last > index);
         (index >= self.after).then(|| later.map(|(_, bytes)| bytes).sum())
     }
 
     /// The newest entry that does not fit; 0 if all fit.
-    pub fn after(&self) -> Index {
+    pub(super) fn after(&self) -> Index {
         self.after
     }
 }

@@ -138,7 +138,7 @@ impl Node {
 }
 
 impl Unsaved {
-    pub fn new(limits: &Limits) -> Unsaved {
+    pub(crate) fn new(limits: &Limits) -> Unsaved {
         Unsaved {
             bytes_max: limits.unsaved_bytes_max,
             bytes: 0,
@@ -155,13 +155,13 @@ impl Unsaved {
 
     /// The unsaved bytes that count towards a checkpoint now. Zero soon after a failure, because
     /// the next checkpoint would fail in the same way.
-    pub fn due_bytes(&self, now: Instant) -> u64 {
+    pub(crate) fn due_bytes(&self, now: Instant) -> u64 {
         if self.retry_from.is_some_and(|from| now < from) { 0 } else { self.bytes }
     }
 
     /// Whether unsaved bytes are old enough, and many enough, for a checkpoint that also writes
     /// `index_bytes`. Call once per heartbeat. `replaced` is the total bytes of all values ever replaced.
-    pub fn is_aged(
+    pub(crate) fn is_aged(
         &mut self,
         now: Instant,
         replaced: u64,
@@ -189,29 +189,29 @@ impl Unsaved {
         if self.retry_from.is_some() { 0 } else { self.bytes }
     }
 
-    pub fn grow(&mut self, bytes: u64) {
+    pub(crate) fn grow(&mut self, bytes: u64) {
         self.bytes += bytes;
     }
 
     /// A checkpoint of all applied entries begins.
-    pub fn ordered(&mut self) {
+    pub(crate) fn ordered(&mut self) {
         (self.saving, self.waiting_since, self.oldest) = (self.bytes, None, None);
         self.replaced = self.replaced.map(|(seen, _)| (seen, seen));
     }
 
     /// The checkpoint in progress has become durable.
-    pub fn saved(&mut self) {
+    pub(crate) fn saved(&mut self) {
         self.bytes -= std::mem::take(&mut self.saving);
         (self.retry_from, self.blocked_since) = (None, None);
     }
 
-    pub fn state_replaced(&mut self) {
+    pub(crate) fn state_replaced(&mut self) {
         self.ordered();
         self.saved();
     }
 
     /// Whether writes that need space must wait.
-    pub fn is_high(&self) -> bool {
+    pub(crate) fn is_high(&self) -> bool {
         self.bytes >= self.bytes_max - self.bytes_max / 4
     }
 
@@ -220,7 +220,12 @@ impl Unsaved {
     }
 
     /// Takes out the writes that wait, if they need not wait any longer. Called in every turn.
-    pub fn release(&mut self, now: Instant, is_disk_full: bool, limits: &Limits) -> Vec<Command> {
+    pub(crate) fn release(
+        &mut self,
+        now: Instant,
+        is_disk_full: bool,
+        limits: &Limits,
+    ) -> Vec<Command> {
         let until = *self.held_until.get_or_insert(now + limits.request_timeout / 4);
         let must_wait = self.is_at_limit() || (self.is_high() && now < until);
         if must_wait && !is_disk_full && !self.held.is_empty() {

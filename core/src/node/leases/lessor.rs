@@ -118,7 +118,7 @@ impl Lessor {
     }
 
     /// A lessor that logs the remaining time of leases once in each interval.
-    pub fn noting(interval: Option<Duration>) -> Lessor {
+    pub(crate) fn noting(interval: Option<Duration>) -> Lessor {
         Lessor { interval, ..Lessor::default() }
     }
 
@@ -179,7 +179,7 @@ impl Lessor {
     }
 
     /// Returns the notes to propose for at most `max` leases whose remaining time is due to be logged.
-    pub fn to_note(&mut self, now: Instant, max: usize) -> Vec<LeaseNote> {
+    pub(crate) fn take_due_notes(&mut self, now: Instant, max: usize) -> Vec<LeaseNote> {
         let found: Vec<(Instant, LeaseId)> =
             self.notes.iter().take_while(|(at, _)| *at <= now).take(max).copied().collect();
         let mut notes = Vec::new();
@@ -198,7 +198,7 @@ impl Lessor {
 
     /// The revocation of a lease was refused, as during an alarm. The lease lives on, and is
     /// reported again after [`REVOKE_RETRY`].
-    pub fn revocation_refused(&mut self, now: Instant, id: LeaseId) {
+    pub(crate) fn revocation_refused(&mut self, now: Instant, id: LeaseId) {
         if self.leases.get(&id).is_some_and(|lease| lease.deadline <= now) {
             let mut lease = self.remove(id).expect("it is there");
             (lease.deadline, lease.is_reported) = (now + REVOKE_RETRY, false);
@@ -268,7 +268,7 @@ impl Lessor {
 
     /// All leases, the one with the least time left first. Leases that end together are in the
     /// order of their grants.
-    pub fn by_time_left(&self) -> impl Iterator<Item = LeaseId> {
+    pub(crate) fn by_time_left(&self) -> impl Iterator<Item = LeaseId> {
         self.reported.iter().chain(&self.due).map(|(.., id)| *id)
     }
 
@@ -352,9 +352,9 @@ mod tests {
             lessor.remaining(at(1_000), LeaseId(7)),
             Some(TimeLeft { seconds: 30, ttl: 100 })
         );
-        assert_eq!(lessor.to_note(at(19_999), 9), []);
-        assert_eq!(lessor.to_note(at(20_500), 9), [note(11)], "rounded up");
-        assert_eq!(lessor.to_note(at(20_500), 9), []);
+        assert_eq!(lessor.take_due_notes(at(19_999), 9), []);
+        assert_eq!(lessor.take_due_notes(at(20_500), 9), [note(11)], "rounded up");
+        assert_eq!(lessor.take_due_notes(at(20_500), 9), []);
         let noted = |take_back| Renewal::Noted { take_back };
         assert_eq!(lessor.renew(at(21_000), LeaseId(7)), noted(Some(note(0))));
         assert_eq!(
@@ -365,10 +365,10 @@ mod tests {
         assert_eq!(lessor.renew(at(22_000), LeaseId(7)), noted(None));
         lessor.noted(LeaseId(7), Some(11));
         assert_eq!(lessor.renew(at(23_000), LeaseId(7)), noted(None), "the end is on its way");
-        assert_eq!(lessor.to_note(at(43_000), 9), [], "nor is anything noted before it");
+        assert_eq!(lessor.take_due_notes(at(43_000), 9), [], "nor is anything noted before it");
         lessor.noted(LeaseId(7), None);
         assert_eq!(lessor.renew(at(44_000), LeaseId(7)), Renewal::Renewed { ttl: 100 });
-        assert_eq!(lessor.to_note(at(64_000), 9), [note(80)]);
+        assert_eq!(lessor.take_due_notes(at(64_000), 9), [note(80)]);
         lessor.granted(at(65_000), LeaseId(7), 50, Index(9));
         assert_eq!(lessor.renew(at(66_000), LeaseId(7)), Renewal::Renewed { ttl: 50 });
     }

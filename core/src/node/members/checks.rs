@@ -44,7 +44,7 @@ pub(super) struct Checks<'a> {
 
 impl Checks<'_> {
     /// Checks that enough voters are started and connected to add another one.
-    pub fn add_voter(&self) -> Result<(), ChangeError> {
+    pub(super) fn add_voter(&self) -> Result<(), ChangeError> {
         let (voters, started) = (self.known.voters().count(), started(self.known.voters()));
         // A sole started voter may always add a second voter, so that a restored cluster can grow.
         let is_alone = started == 1 && voters == 1;
@@ -59,7 +59,7 @@ impl Checks<'_> {
     ///
     /// # Errors
     /// Too few voters are connected.
-    pub fn add_learner(&self) -> Result<(), ChangeError> {
+    pub(super) fn add_learner(&self) -> Result<(), ChangeError> {
         let voters = self.known.voters().count();
         let (healthy, needed) = (self.healthy(), quorum(voters + 1));
         if voters != 1 && healthy < needed { Err(unhealthy(healthy, needed)) } else { Ok(()) }
@@ -69,7 +69,7 @@ impl Checks<'_> {
     ///
     /// # Errors
     /// Too few started or connected voters would be left.
-    pub fn remove(&self, id: MemberId) -> Result<(), ChangeError> {
+    pub(super) fn remove(&self, id: MemberId) -> Result<(), ChangeError> {
         if self.known.members.get(&id).is_some_and(|member| member.is_learner) {
             return Ok(());
         }

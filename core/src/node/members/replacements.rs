@@ -131,7 +131,7 @@ pub(in crate::node) struct Replacements {
 
 impl Replacements {
     /// Records a request to replace a member. With TLS, the request needs a peer certificate (law 5).
-    pub fn claimed(&mut self, node: &NodeContext<'_>, claim: Claim, view: &dyn View) {
+    pub(crate) fn claimed(&mut self, node: &NodeContext<'_>, claim: Claim, view: &dyn View) {
         if node.role != Role::Leader || claim.member == node.member {
             return;
         }
@@ -149,22 +149,22 @@ impl Replacements {
     }
 
     /// Records that a peer is alive, so that it is not replaced (law 2).
-    pub fn heard(&mut self, peer: MemberId) {
+    pub(crate) fn heard(&mut self, peer: MemberId) {
         self.claims.remove(&peer);
     }
 
-    pub fn applied(&mut self, change: &MemberChange) {
+    pub(crate) fn applied(&mut self, change: &MemberChange) {
         if let Some(((_, Some(event)), _)) = self.proposed.take_if(|((own, _), _)| own == change) {
             self.reports.push(event);
         }
     }
 
-    pub fn report(&mut self, out: &mut Output) {
+    pub(crate) fn report(&mut self, out: &mut Output) {
         out.facts.extend(self.reports.drain(..).map(Fact::Replacement));
     }
 
     /// Once per heartbeat: proposes the next change, if one is due.
-    pub fn propose_next_change(
+    pub(crate) fn propose_next_change(
         &mut self,
         node: &NodeContext<'_>,
         members: &Members,

@@ -27,26 +27,26 @@ pub(in crate::node) struct Dater {
 }
 
 impl Dater {
-    pub fn set(&mut self, now: u64) {
+    pub(crate) fn set(&mut self, now: u64) {
         self.now = Some(now);
     }
 
     /// The time for an entry that this member proposes now (law 1).
-    pub fn time(&self, raft: &Raft) -> Option<u64> {
+    pub(crate) fn time(&self, raft: &Raft) -> Option<u64> {
         self.now.filter(|_| raft.role() == Role::Leader)
     }
 
     /// Returns the entry `data`, with a timestamp added if this member leads.
-    pub fn dated(&self, data: &Bytes, raft: &Raft) -> Bytes {
+    pub(crate) fn dated(&self, data: &Bytes, raft: &Raft) -> Bytes {
         self.time(raft).map_or_else(|| data.clone(), |time| codec::with_time(data, time))
     }
 
-    pub fn applied(&mut self, data: &[u8]) {
+    pub(crate) fn applied(&mut self, data: &[u8]) {
         self.applied = codec::time_of(data).or(self.applied);
     }
 
     /// Proposes an entry with only a time if the clock has gone back (law 2). Called once per heartbeat.
-    pub fn tick(&mut self, raft: &mut Raft) {
+    pub(crate) fn tick(&mut self, raft: &mut Raft) {
         let Some((now, applied)) = self.time(raft).zip(self.applied) else { return };
         if applied.saturating_sub(now) > SKEW_MS_MAX
             && raft.propose(codec::with_time(&codec::encode_entry(&[]), now))

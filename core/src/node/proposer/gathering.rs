@@ -62,40 +62,40 @@ struct Batch {
 
 impl Gathering {
     /// Keeps a follower's proposal. `commands` is the number of its commands.
-    pub fn keep(&mut self, proposal: RaftMessage, commands: usize) {
+    pub(crate) fn keep(&mut self, proposal: RaftMessage, commands: usize) {
         self.commands += commands;
         self.bytes += proposal.entries.iter().map(|entry| entry.data.len()).sum::<usize>();
         self.forwarded.push(proposal);
     }
 
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.forwarded.is_empty()
     }
 
     /// Removes and returns the forwarded proposals, which are then proposed.
-    pub fn take(&mut self) -> Vec<RaftMessage> {
+    pub(crate) fn take(&mut self) -> Vec<RaftMessage> {
         self.bytes = 0;
         self.proposed += std::mem::take(&mut self.commands);
         std::mem::take(&mut self.forwarded)
     }
 
     /// Counts commands of the leader's own that were proposed.
-    pub fn proposed(&mut self, commands: usize) {
+    pub(crate) fn proposed(&mut self, commands: usize) {
         self.proposed += commands;
     }
 
     /// Notes that all proposed commands form one batch, which ends at `last`.
-    pub fn close_batch(&mut self, now: Instant, last: Index) {
+    pub(crate) fn close_batch(&mut self, now: Instant, last: Index) {
         self.before = Batch { last, since: now, commands: std::mem::take(&mut self.proposed) };
     }
 
     /// The earliest time for the next batch. The leader's log is committed up to `commit`. `queued` is the
     /// number of the leader's own commands that wait.
-    pub fn next_from(
+    pub(crate) fn next_from(
         &self,
         appends: &Appends,
         commit: Index,

@@ -51,7 +51,7 @@ pub(in crate::node) struct Proposal {
 }
 
 impl InFlight {
-    pub fn keep(
+    pub(crate) fn keep(
         &mut self,
         term: Term,
         encoded: Bytes,
@@ -66,7 +66,7 @@ impl InFlight {
 
     /// Drops the oldest proposals whose commands were all applied. `is_unapplied` tells whether a
     /// request's command is still unapplied.
-    pub fn drop_applied(&mut self, is_unapplied: impl Fn(RequestId) -> bool) {
+    pub(crate) fn drop_applied(&mut self, is_unapplied: impl Fn(RequestId) -> bool) {
         while let Some(first) = self.proposals.front()
             && !first.commands.iter().any(|command| is_unapplied(command.id))
         {
@@ -76,20 +76,20 @@ impl InFlight {
     }
 
     /// Drops the proposals whose requests all have their answers, also those that timed out.
-    pub fn drop_answered(&mut self, requests: &Requests) {
+    pub(crate) fn drop_answered(&mut self, requests: &Requests) {
         let is_open = |command: &QueuedCommand| requests.owes(command.id);
         self.proposals.retain(|proposal| proposal.commands.iter().any(is_open));
         self.bytes = self.proposals.iter().map(|proposal| proposal.encoded.len()).sum();
     }
 
     /// Notes that this member has applied an entry of `term`. Returns whether it is the term's first.
-    pub fn note_term(&mut self, term: Term) -> bool {
+    pub(crate) fn note_term(&mut self, term: Term) -> bool {
         let before = std::mem::replace(&mut self.applied, term);
         before < term
     }
 
     /// Removes and returns the proposals whose term is below that of the last applied entry (law 1).
-    pub fn take_lost(&mut self) -> Vec<Proposal> {
+    pub(crate) fn take_lost(&mut self) -> Vec<Proposal> {
         let count = self.proposals.partition_point(|proposal| proposal.term < self.applied);
         let lost: Vec<Proposal> = self.proposals.drain(..count).collect();
         self.bytes -= lost.iter().map(|proposal| proposal.encoded.len()).sum::<usize>();
@@ -97,7 +97,7 @@ impl InFlight {
     }
 
     /// Forgets all proposals, because a snapshot may contain them (law 2).
-    pub fn forget(&mut self) {
+    pub(crate) fn forget(&mut self) {
         (self.proposals, self.bytes) = (VecDeque::new(), 0);
     }
 }

@@ -60,15 +60,15 @@ pub(in crate::node) struct Next {
 }
 
 impl Queue {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.waiting.len()
     }
 
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.encoded.len().saturating_sub(self.start)
     }
 
@@ -76,7 +76,7 @@ impl Queue {
     ///
     /// # Errors
     /// The command is larger than a request may be, or the queue is full.
-    pub fn admit(&mut self, command: &Command, limits: &Limits) -> Result<(), Rejection> {
+    pub(crate) fn admit(&mut self, command: &Command, limits: &Limits) -> Result<(), Rejection> {
         self.begin();
         let before = self.encoded.len();
         let room = limits.queued_bytes_max.saturating_sub(self.bytes());
@@ -95,7 +95,7 @@ impl Queue {
 
     /// Adds a command of the member's own. There is no limit, because these commands are small and
     /// few.
-    pub fn push(&mut self, command: &Command) {
+    pub(crate) fn push(&mut self, command: &Command) {
         self.begin();
         let before = self.encoded.len();
         codec::append_command(command, &mut self.encoded).expect("no transaction of this member's");
@@ -105,7 +105,7 @@ impl Queue {
     /// Makes the next entry from as many queued commands as the limits allow, followed by `more`. A
     /// command that exceeds a limit gets an entry of its own. The entry carries `time`.
     /// [`Queue::proposed`] or [`Queue::refused`] must follow.
-    pub fn next(
+    pub(crate) fn next(
         &mut self,
         more: Option<&Command>,
         time: Option<u64>,
@@ -144,12 +144,12 @@ impl Queue {
     }
 
     /// The commands of an entry that is not proposed yet.
-    pub fn list(&self, next: &Next) -> Vec<QueuedCommand> {
+    pub(crate) fn list(&self, next: &Next) -> Vec<QueuedCommand> {
         self.waiting.iter().take(next.count).copied().collect()
     }
 
     /// Raft has accepted an entry.
-    pub fn proposed(&mut self, next: &Next) {
+    pub(crate) fn proposed(&mut self, next: &Next) {
         self.waiting.drain(..next.count);
         self.usual = next.commands.len();
         if self.waiting.is_empty() {
@@ -164,7 +164,7 @@ impl Queue {
     }
 
     /// Queues again the commands that `keep` selects. `encoded` has all commands, one after the other.
-    pub fn put_back(
+    pub(crate) fn put_back(
         &mut self,
         encoded: &[u8],
         commands: &[QueuedCommand],
@@ -183,13 +183,13 @@ impl Queue {
     }
 
     /// Raft has dropped an entry. Its commands stay queued.
-    pub fn refused(&mut self, next: &Next) {
+    pub(crate) fn refused(&mut self, next: &Next) {
         if self.encoded.is_empty() {
             self.encoded = with_room(&next.commands);
         }
     }
 
-    pub fn retain(&mut self, mut keep: impl FnMut(&QueuedCommand) -> bool) {
+    pub(crate) fn retain(&mut self, mut keep: impl FnMut(&QueuedCommand) -> bool) {
         if self.waiting.iter().all(&mut keep) {
             return;
         }

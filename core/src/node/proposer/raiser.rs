@@ -32,19 +32,19 @@ pub(super) struct Raiser {
 
 impl Proposer {
     /// Call this at a start, after a snapshot, and after a raise was applied.
-    pub fn find_owed_raise(&mut self, view: &dyn View) {
+    pub(crate) fn find_owed_raise(&mut self, view: &dyn View) {
         self.raiser.owed = raise::owed(view);
     }
 
-    pub fn owes_raise(&self) -> bool {
+    pub(crate) fn owes_raise(&self) -> bool {
         self.raiser.owed.or(self.raiser.of_copy).is_some()
     }
 
-    pub fn set_raise_of_copy(&mut self, raise: Option<Raise>) {
+    pub(crate) fn set_raise_of_copy(&mut self, raise: Option<Raise>) {
         self.raiser.of_copy = raise;
     }
 
-    pub fn owes_raise_of_copy(&self) -> bool {
+    pub(crate) fn owes_raise_of_copy(&self) -> bool {
         self.raiser.of_copy.is_some()
     }
 

@@ -57,7 +57,7 @@ pub(in crate::node) struct Appends {
 
 impl Appends {
     /// Starts from the recovered log: its last batch `last`, its end `durable`, and its commit index.
-    pub fn new(last: WalSeq, durable: Position, durable_commit: Index) -> Appends {
+    pub(crate) fn new(last: WalSeq, durable: Position, durable_commit: Index) -> Appends {
         let (under_way, synced_at, took) = Default::default();
         Appends {
             next: last.next(),
@@ -71,7 +71,12 @@ impl Appends {
         }
     }
 
-    pub fn order(&mut self, now: Instant, hard_state: HardState, entries: Vec<Entry>) -> Append {
+    pub(crate) fn order(
+        &mut self,
+        now: Instant,
+        hard_state: HardState,
+        entries: Vec<Entry>,
+    ) -> Append {
         let seq = self.next;
         let before = self.under_way.back().map_or(self.durable, |appended| appended.last);
         let last = entries.last().map_or(before, |entry| entry.at);
@@ -86,7 +91,7 @@ impl Appends {
     }
 
     /// All batches up to this one are durable.
-    pub fn synced(&mut self, now: Instant, seq: WalSeq) {
+    pub(crate) fn synced(&mut self, now: Instant, seq: WalSeq) {
         self.synced = seq;
         while let Some(appended) = self.under_way.pop_front_if(|appended| appended.seq <= seq) {
             (self.durable, self.durable_commit) = (appended.last, appended.commit);
@@ -96,46 +101,46 @@ impl Appends {
     }
 
     /// A snapshot has replaced the log, which begins after it.
-    pub fn restart(&mut self, at: Position) {
+    pub(crate) fn restart(&mut self, at: Position) {
         self.durable = at;
         self.under_way.clear();
     }
 
     /// The last batch that was sent to the disk.
-    pub fn newest(&self) -> WalSeq {
+    pub(crate) fn newest(&self) -> WalSeq {
         WalSeq(self.next.0 - 1)
     }
 
-    pub fn newest_synced(&self) -> WalSeq {
+    pub(crate) fn newest_synced(&self) -> WalSeq {
         self.synced
     }
 
     /// Number of batches that are not durable yet.
-    pub fn in_flight(&self) -> u64 {
+    pub(crate) fn in_flight(&self) -> u64 {
         self.newest().0 - self.synced.0
     }
 
     /// Since when batches have waited without any of them becoming durable.
-    pub fn waits_since(&self) -> Option<Instant> {
+    pub(crate) fn waits_since(&self) -> Option<Instant> {
         self.under_way.front().map(|oldest| oldest.since.max(self.synced_at))
     }
 
     /// How long the last durable batch has taken.
-    pub fn took(&self) -> Duration {
+    pub(crate) fn took(&self) -> Duration {
         self.took
     }
 
     /// Whether no further entries may wait for the disk. The log stops at twice these bytes.
-    pub fn is_full(&self, limits: &Limits) -> bool {
+    pub(crate) fn is_full(&self, limits: &Limits) -> bool {
         self.bytes >= 2 * limits.append_messages_in_flight_max * limits.entry_bytes_max
     }
 
-    pub fn is_slow(&self, limits: &Limits) -> bool {
+    pub(crate) fn is_slow(&self, limits: &Limits) -> bool {
         self.took > limits.heartbeat
     }
 
     /// The oldest batch that is committed and not durable here. Call this once per heartbeat.
-    pub fn lag(&mut self, now: Instant, commit: Index) -> Option<Lag> {
+    pub(crate) fn lag(&mut self, now: Instant, commit: Index) -> Option<Lag> {
         let mut oldest = None;
         let committed = self.under_way.iter_mut().take_while(|it| it.last.index <= commit);
         for batch in committed.filter(|it| it.has_entries) {
@@ -146,17 +151,17 @@ impl Appends {
         oldest
     }
 
-    pub fn durable_commit(&self) -> Index {
+    pub(crate) fn durable_commit(&self) -> Index {
         self.durable_commit
     }
 
     /// The commit index in the last batch that was sent to the disk.
-    pub fn ordered_commit(&self) -> Index {
+    pub(crate) fn ordered_commit(&self) -> Index {
         self.under_way.back().map_or(self.durable_commit, |appended| appended.commit)
     }
 
     /// The end of the durable log.
-    pub fn durable(&self) -> Position {
+    pub(crate) fn durable(&self) -> Position {
         self.durable
     }
 }

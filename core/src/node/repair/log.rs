@@ -76,7 +76,7 @@ struct Question {
 }
 
 impl LogRefill {
-    pub fn new(fragments: Fragments, is_short: bool) -> LogRefill {
+    pub(super) fn new(fragments: Fragments, is_short: bool) -> LogRefill {
         let (answers, questions, copies) = Default::default();
         LogRefill { fragments, answers, questions, copies, is_short, tried_from: None }
     }
@@ -84,12 +84,12 @@ impl LogRefill {
 
 impl Repairs {
     /// The virtual tail that recovery has found, while the log ends before it.
-    pub fn lost_tail(&self, raft: &Raft) -> Option<Position> {
+    pub(crate) fn lost_tail(&self, raft: &Raft) -> Option<Position> {
         raft.missing().filter(|_| self.refill.is_short)
     }
 
     /// Lowers the virtual tail to a committed command that this run has proposed (law 5).
-    pub fn own_command_committed(&self, at: Position, raft: &mut Raft) {
+    pub(crate) fn own_command_committed(&self, at: Position, raft: &mut Raft) {
         if self.lost_tail(raft).is_some_and(|tail| tail.term <= at.term) {
             raft.lower_tail(at);
         }
@@ -295,7 +295,7 @@ impl RepairHandler<'_> {
     }
 
     /// Tells the operator which entries this member's log still lacks.
-    pub fn entries_in_question(&self) -> Option<String> {
+    pub(crate) fn entries_in_question(&self) -> Option<String> {
         let (tail, last) = (self.lost_tail()?, self.raft.last());
         let fragments = &self.repairs.refill.fragments;
         let first = fragments.reachable(last).pop_last().unwrap_or(last).index.next();

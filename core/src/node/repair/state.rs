@@ -49,7 +49,7 @@ pub(super) enum StateHealth {
 }
 
 impl StateHealth {
-    pub fn at_start(is_lost: bool, checkpoint: Index) -> StateHealth {
+    pub(super) fn at_start(is_lost: bool, checkpoint: Index) -> StateHealth {
         if is_lost {
             StateHealth::Lost { least: checkpoint.max(Index(1)) }
         } else {
@@ -58,7 +58,7 @@ impl StateHealth {
     }
 
     /// Lets the next turn try a blocked entry again.
-    pub fn retry(&mut self) {
+    pub(super) fn retry(&mut self) {
         if let StateHealth::Blocked { is_due, .. } = self {
             *is_due = true;
         }
@@ -75,7 +75,7 @@ impl StateHealth {
     }
 
     /// Tells the operator why the member applies no entries; `None` if it waits for nothing.
-    pub fn waits_for(self) -> Option<String> {
+    pub(super) fn waits_for(self) -> Option<String> {
         let what = match self {
             StateHealth::Blocked { at, .. } => format!("the entry {at} needs a damaged value"),
             StateHealth::Lost { .. } => "the state on this disk is damaged".into(),
@@ -93,17 +93,17 @@ impl StateHealth {
 
 impl Repairs {
     /// Whether the next entry needs a damaged value, and is not to be tried again yet.
-    pub fn is_blocked(&self) -> bool {
+    pub(crate) fn is_blocked(&self) -> bool {
         matches!(self.health, StateHealth::Blocked { is_due: false, .. })
     }
 
     /// Whether this member needs a snapshot, which may then supersede its unapplied committed entries.
-    pub fn needs_state(&self) -> bool {
+    pub(crate) fn needs_state(&self) -> bool {
         self.health.least().is_some()
     }
 
     /// Notes whether the entry at `at` has stopped at a damaged value.
-    pub fn set_blocked(&mut self, now: Instant, at: Position, is_blocked: bool) {
+    pub(crate) fn set_blocked(&mut self, now: Instant, at: Position, is_blocked: bool) {
         self.health = match self.health {
             _ if !is_blocked => StateHealth::Usable,
             StateHealth::Blocked { since, .. } => StateHealth::Blocked { at, since, is_due: false },
@@ -113,24 +113,24 @@ impl Repairs {
 
     /// Whether a snapshot up to `at` would help this member's repair, even if the member has not
     /// asked for it.
-    pub fn wants_snapshot(&self, at: Position, raft: &Raft) -> bool {
+    pub(crate) fn wants_snapshot(&self, at: Position, raft: &Raft) -> bool {
         let is_short = self.lost_tail(raft).is_some() && at.index > raft.last().index;
         let helps = self.health.least().map_or(is_short, |least| at.index >= least);
         helps && !raft.is_installing() && raft.role() != Role::Leader
     }
 
-    pub fn is_replacing_state(&self) -> bool {
+    pub(crate) fn is_replacing_state(&self) -> bool {
         matches!(self.health, StateHealth::Replacing)
     }
 
     /// Waits for a snapshot, because the state up to `applied` was discarded (`health/discarding.rs`).
-    pub fn await_state_after(&mut self, applied: Index, raft: &mut Raft) {
+    pub(crate) fn await_state_after(&mut self, applied: Index, raft: &mut Raft) {
         self.health = StateHealth::Discarded { least: applied.next() };
         raft.set(Condition::LacksState, true);
     }
 
     /// Ends the repair after a snapshot has replaced the state.
-    pub fn state_is_usable(&mut self, raft: &mut Raft) {
+    pub(crate) fn state_is_usable(&mut self, raft: &mut Raft) {
         self.health = StateHealth::Usable;
         raft.set(Condition::MissesChange, false);
         raft.set(Condition::LacksState, false);
@@ -165,7 +165,7 @@ impl RepairHandler<'_> {
     }
 
     /// Sends a peer the checkpoint. If that is too old, makes a newer one for the peer's next request.
-    pub fn offer_state(&mut self, to: MemberId, least: Index, out: &mut Output) {
+    pub(crate) fn offer_state(&mut self, to: MemberId, least: Index, out: &mut Output) {
         let is_known = self.raft.voters().contains(&to) || self.raft.learners().contains(&to);
         let is_busy = !self.may_save_state || self.raft.is_installing();
         if !is_known || is_busy || self.repairs.shipping.contains(&to) {
@@ -183,7 +183,7 @@ impl RepairHandler<'_> {
 
     /// Begins to install a snapshot for which [`Repairs::wants_snapshot`] holds. Returns false if
     /// the snapshot's last entry is not durable in the log yet (law 2).
-    pub fn replace_state(&mut self, snapshot: StagedSnapshot, out: &mut Output) -> bool {
+    pub(crate) fn replace_state(&mut self, snapshot: StagedSnapshot, out: &mut Output) -> bool {
         let StagedSnapshot { from, term, meta } = snapshot.clone();
         if self.raft.has_entry(meta.at) {
             if !self.raft.commit_if_durable(meta.at) {

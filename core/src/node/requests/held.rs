@@ -22,7 +22,7 @@ impl HeldWrites {
     ///
     /// # Errors
     /// The write is larger than a request may be, or too many bytes wait already.
-    pub fn hold(&mut self, command: Command, limits: &Limits) -> Result<(), Rejection> {
+    pub(crate) fn hold(&mut self, command: Command, limits: &Limits) -> Result<(), Rejection> {
         let bytes = codec::encoded_len(&command);
         if bytes > limits.command_bytes_max() {
             return Err(Rejection::RequestTooLarge);
@@ -35,24 +35,24 @@ impl HeldWrites {
         Ok(())
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.writes.is_empty()
     }
 
     /// Takes out the write of a request, unless it was dropped.
-    pub fn take(&mut self, id: RequestId) -> Option<Command> {
+    pub(crate) fn take(&mut self, id: RequestId) -> Option<Command> {
         let (command, bytes) = self.writes.remove(&id.sequence)?;
         self.bytes -= bytes;
         Some(command)
     }
 
     /// Takes out all writes, in the order of their requests.
-    pub fn take_all(&mut self) -> Vec<Command> {
+    pub(crate) fn take_all(&mut self) -> Vec<Command> {
         std::mem::take(self).writes.into_values().map(|(command, _)| command).collect()
     }
 
     /// Drops the writes whose requests have timed out.
-    pub fn drop_late(&mut self, requests: &Requests) {
+    pub(crate) fn drop_late(&mut self, requests: &Requests) {
         self.writes.retain(|sequence, _| requests.is_open(*sequence));
         self.bytes = self.writes.values().map(|(_, bytes)| bytes).sum();
     }

@@ -106,7 +106,7 @@ impl FullDisks {
 impl Space {
     /// The offset of the first entry in an append that this member must drop for lack of space (law
     /// 1). The leader pauses, and resends the rest later.
-    pub fn first_refused(&self, message: &RaftMessage, raft: &Raft) -> Option<usize> {
+    pub(crate) fn first_refused(&self, message: &RaftMessage, raft: &Raft) -> Option<usize> {
         let is_refused = |entry: &Entry| !raft.has_entry(entry.at) && needs_space(entry);
         let refuses = message.kind == RaftKind::Append && self.refuses_growth();
         refuses.then(|| message.entries.iter().position(is_refused))?
@@ -127,7 +127,7 @@ pub(in crate::node) struct FullDiskHandler<'a> {
 
 impl FullDiskHandler<'_> {
     /// Once per heartbeat: a leader records which peers do not work, and a follower reports its full disk.
-    pub fn tick(&mut self, out: &mut Output) {
+    pub(crate) fn tick(&mut self, out: &mut Output) {
         let (disks, raft) = (&mut self.space.full_disks, &self.raft);
         disks.left_out.clear();
         if raft.role() != Role::Leader {
@@ -145,7 +145,7 @@ impl FullDiskHandler<'_> {
     }
 
     /// Follows changes of the disk, the leader and the majority. Called in every turn.
-    pub fn follow_changes(&mut self, now: Instant, out: &mut Output) {
+    pub(crate) fn follow_changes(&mut self, now: Instant, out: &mut Output) {
         let (is_full, leads) = (self.space.is_disk_full(), self.raft.role() == Role::Leader);
         let disks = &mut self.space.full_disks;
         if !is_full && disks.standing != Standing::HasRoom {
@@ -171,7 +171,13 @@ impl FullDiskHandler<'_> {
     }
 
     /// Handles a peer's report, or the leader's answer.
-    pub fn receive(&mut self, now: Instant, from: MemberId, note: SpaceNote, out: &mut Output) {
+    pub(crate) fn receive(
+        &mut self,
+        now: Instant,
+        from: MemberId,
+        note: SpaceNote,
+        out: &mut Output,
+    ) {
         let (disks, trouble) = (&mut self.space.full_disks, self.raft.trouble(from));
         match note {
             SpaceNote::HasRoom => {

@@ -24,19 +24,19 @@ pub(in crate::node) struct Pace {
 
 impl Pace {
     /// The number of revocations that may be proposed now.
-    pub fn room(&self, is_beside_etcd: bool) -> usize {
+    pub(crate) fn room(&self, is_beside_etcd: bool) -> usize {
         if is_beside_etcd { WINDOW - self.used } else { usize::MAX }
     }
 
-    pub fn count_one(&mut self, is_beside_etcd: bool) {
+    pub(crate) fn count_one(&mut self, is_beside_etcd: bool) {
         self.used += usize::from(is_beside_etcd);
     }
 
-    pub fn open_window(&mut self, now: Instant) {
+    pub(crate) fn open_window(&mut self, now: Instant) {
         (self.used, self.opened_at) = (0, now);
     }
 
-    pub fn tick(&mut self, now: Instant, election_timeout: Duration) {
+    pub(crate) fn tick(&mut self, now: Instant, election_timeout: Duration) {
         if self.used == 0 || now >= self.opened_at + election_timeout {
             self.open_window(now);
         }

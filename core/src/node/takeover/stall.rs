@@ -33,19 +33,24 @@ pub(super) struct Stall {
 
 impl Takeover {
     /// The last entry that this member has left unapplied, if it is stalled.
-    pub fn passed(&self) -> Option<Index> {
+    pub(crate) fn passed(&self) -> Option<Index> {
         self.stall.map(|stall| stall.passed)
     }
 
     /// Whether `entry` is one of etcd's that this member cannot apply.
-    pub fn cannot_apply(&self, entry: &Entry, machine: &mut Machine, view: &dyn View) -> bool {
+    pub(crate) fn cannot_apply(
+        &self,
+        entry: &Entry,
+        machine: &mut Machine,
+        view: &dyn View,
+    ) -> bool {
         self.is_mixed()
             && codec::translated_command(&entry.data)
                 .is_some_and(|it| machine.cannot_apply(view, &it))
     }
 
     /// Leaves `entry` unapplied, because this member cannot apply it or an earlier one.
-    pub fn pass_over(&mut self, entry: &Entry, raft: &mut Raft) {
+    pub(crate) fn pass_over(&mut self, entry: &Entry, raft: &mut Raft) {
         let at = self.stall.map_or(entry.at, |stall| stall.at);
         self.stall = Some(Stall { at, passed: entry.at.index });
         if entry.kind != EntryKind::Normal && may_change_voters(entry, raft) {
@@ -58,7 +63,7 @@ impl Takeover {
     }
 
     /// Ends the stall, because a snapshot has replaced the state.
-    pub fn state_replaced(&mut self) {
+    pub(crate) fn state_replaced(&mut self) {
         self.stall = None;
     }
 }

@@ -46,7 +46,7 @@ pub(super) struct Yielding {
 
 impl Takeover {
     /// The reason why this member must stop serving clients, if there is one.
-    pub fn reason_to_withdraw(&self, is_full_beside_etcd: bool) -> Option<Found> {
+    pub(crate) fn reason_to_withdraw(&self, is_full_beside_etcd: bool) -> Option<Found> {
         let (finding, seen) = match self.stall {
             Some(stall) => (Finding::Stalled, format!("the entry is {}", stall.at)),
             None if is_full_beside_etcd => (Finding::FullBesideEtcd, "it raises no alarm".into()),
@@ -56,11 +56,11 @@ impl Takeover {
     }
 
     /// Whether this member's data differ from an etcd's, so that its state must not reach a peer.
-    pub fn differs_from_etcd(&self) -> bool {
+    pub(crate) fn differs_from_etcd(&self) -> bool {
         self.yielding.differs && self.is_mixed()
     }
 
-    pub fn note_difference(&mut self, raft: &mut Raft) {
+    pub(crate) fn note_difference(&mut self, raft: &mut Raft) {
         self.yielding.differs = true;
         self.guard_snapshots(raft);
     }
@@ -72,7 +72,7 @@ impl Takeover {
 
     /// Makes a member with trouble give up the leadership. Returns the peer to which it hands over.
     /// Called once per heartbeat.
-    pub fn yield_if_troubled(
+    pub(crate) fn yield_if_troubled(
         &mut self,
         node: &NodeContext<'_>,
         has_withdrawn: bool,

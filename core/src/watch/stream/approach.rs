@@ -42,7 +42,7 @@ pub(super) enum Approach {
 impl Approach {
     /// Changes the approach once the reading watchers have passed the revisions that it covers.
     /// `needed` is the oldest revision that one of them needs.
-    pub fn review(&mut self, needed: Option<Revision>, hub: Mark) {
+    pub(super) fn review(&mut self, needed: Option<Revision>, hub: Mark) {
         *self = match (&*self, needed) {
             (Approach::Undecided | Approach::Loading, _) | (Approach::Searching(_), Some(_)) => {
                 return;
@@ -57,12 +57,12 @@ impl Approach {
     }
 
     /// Whether more watchers may join those that read. That is allowed only before a search (law 1).
-    pub fn admits_watchers(&self) -> bool {
+    pub(crate) fn admits_watchers(&self) -> bool {
         matches!(self, Approach::Undecided)
     }
 
     /// Does a step of the search, if there is one. Returns the search if a load must continue it.
-    pub fn search(&mut self, turn: &mut PollContext<'_>) -> Option<ChangeSearch> {
+    pub(super) fn search(&mut self, turn: &mut PollContext<'_>) -> Option<ChangeSearch> {
         let mut search = match std::mem::replace(self, Approach::Loading) {
             Approach::Searching(search) => search,
             other => {
@@ -82,7 +82,7 @@ impl Approach {
         None
     }
 
-    pub fn after(search: ChangeSearch) -> Approach {
+    pub(super) fn after(search: ChangeSearch) -> Approach {
         search.into_changes().map_or_else(Approach::All, |own| Approach::Own(Box::new(own)))
     }
 }

@@ -27,17 +27,17 @@ pub(super) struct Gathered {
 
 impl Gathered {
     /// Whether `event` is the first one of a further revision.
-    pub fn would_begin_another(&self, event: &Event) -> bool {
+    pub(crate) fn would_begin_another(&self, event: &Event) -> bool {
         self.newest.is_some_and(|(first, _)| first.main != event.at.main)
     }
 
     /// Whether the newest revision exceeds the size limit, so that no other revision may follow.
-    pub fn is_long(&self) -> bool {
+    pub(super) fn is_long(&self) -> bool {
         self.is_long
     }
 
     /// Adds the watcher's next event. `logged` is its sequence number in the event log, if it has one.
-    pub fn add(
+    pub(super) fn add(
         &mut self,
         watcher: &Watcher,
         event: &Event,
@@ -64,7 +64,7 @@ impl Gathered {
     }
 
     /// Sends the events, in fragments if the watcher allows them.
-    pub fn send(
+    pub(super) fn send(
         self,
         id: i64,
         watcher: &mut Watcher,

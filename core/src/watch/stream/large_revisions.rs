@@ -63,23 +63,23 @@ struct UnsentEvents {
 
 impl LargeRevisions {
     /// The first unread change of the partly read revision, if there is one.
-    pub fn resume_at(&self) -> Option<RevSub> {
+    pub(super) fn resume_at(&self) -> Option<RevSub> {
         self.partial.as_ref().map(|partial| partial.next)
     }
 
     /// Whether events of a completely read revision wait to be sent.
-    pub fn has_unsent(&self) -> bool {
+    pub(super) fn has_unsent(&self) -> bool {
         !self.unsent.is_empty()
     }
 
     /// Drops the partly read revision if all its watchers are gone. `needed` is the oldest revision
     /// that a reading watcher needs.
-    pub fn drop_unneeded(&mut self, needed: Option<Revision>) {
+    pub(crate) fn drop_unneeded(&mut self, needed: Option<Revision>) {
         self.partial.take_if(|partial| needed.is_none_or(|needed| needed > partial.next.main));
     }
 
     /// Drops the events of a watcher that has ended.
-    pub fn remove(&mut self, id: i64) {
+    pub(super) fn remove(&mut self, id: i64) {
         if let Some(partial) = &mut self.partial {
             partial.events.remove(&id);
         }
@@ -88,7 +88,7 @@ impl LargeRevisions {
 
     /// Adds the events of the next batch of a large revision. The last batch queues all events of
     /// the revision for sending (law 1).
-    pub fn collect(
+    pub(super) fn collect(
         &mut self,
         batch: &EventBatch,
         watchers: &mut Watchers,
@@ -120,7 +120,7 @@ impl LargeRevisions {
     }
 
     /// Sends queued events within the turn's bounds, in fragments if the watcher allows them.
-    pub fn send(&mut self, watchers: &mut Watchers, turn: &mut PollContext<'_>) {
+    pub(super) fn send(&mut self, watchers: &mut Watchers, turn: &mut PollContext<'_>) {
         while let Some(unsent) = self.unsent.front_mut()
             && turn.room() > 0
             && !turn.budget.is_spent()

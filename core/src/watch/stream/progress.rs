@@ -21,17 +21,17 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    pub fn new() -> Progress {
+    pub(super) fn new() -> Progress {
         Progress { is_requested: false, last_reported: i64::MIN }
     }
 
-    pub fn is_requested(&self) -> bool {
+    pub(crate) fn is_requested(&self) -> bool {
         self.is_requested
     }
 
     /// Accepts a progress request if all watchers are synced, and `revision` has reached their
     /// start revisions. Returns whether it was accepted.
-    pub fn request(&mut self, watchers: &Watchers, revision: Revision) -> bool {
+    pub(super) fn request(&mut self, watchers: &Watchers, revision: Revision) -> bool {
         let is_accepted = all(watchers, |watcher| watcher.is_current(revision));
         self.is_requested |= is_accepted;
         is_accepted
@@ -39,7 +39,7 @@ impl Progress {
 
     /// Answers the progress request. Call it when the stream has sent all events. Sends nothing if
     /// a watcher was compacted since the request, or if a new watcher starts in the future.
-    pub fn answer(&mut self, watchers: &Watchers, turn: &mut PollContext<'_>) {
+    pub(super) fn answer(&mut self, watchers: &Watchers, turn: &mut PollContext<'_>) {
         if !self.is_requested || turn.room() == 0 {
             return;
         }
@@ -52,7 +52,7 @@ impl Progress {
 
     /// Adds a report to `out` for each watcher that wants one and has got no events since the last
     /// tick. If `out` reaches `out_max`, the next tick begins with the remaining watchers.
-    pub fn report(
+    pub(super) fn report(
         &mut self,
         watchers: &mut Watchers,
         revision: Revision,

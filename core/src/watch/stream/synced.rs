@@ -22,7 +22,7 @@ pub(super) struct Synced {
 
 impl Synced {
     /// Lists a watcher that has a new event, unless it is listed already or waits for a load.
-    pub fn list(&mut self, id: i64, watcher: &mut Watcher) {
+    pub(super) fn list(&mut self, id: i64, watcher: &mut Watcher) {
         if !watcher.listed {
             watcher.listed = true;
             self.listed.push(id);
@@ -30,24 +30,24 @@ impl Synced {
     }
 
     /// Puts the watchers that waited for a load back on the list.
-    pub fn release(&mut self) {
+    pub(super) fn release(&mut self) {
         self.held.drain(..).for_each(|id| self.listed.push(id));
     }
 
-    pub fn has_listed(&self) -> bool {
+    pub(crate) fn has_listed(&self) -> bool {
         !self.listed.is_empty()
     }
 
-    pub fn has_held(&self) -> bool {
+    pub(crate) fn has_held(&self) -> bool {
         !self.held.is_empty()
     }
 
-    pub fn first(&self) -> Option<i64> {
+    pub(super) fn first(&self) -> Option<i64> {
         self.held.first().or(self.listed.front()).copied()
     }
 
     /// The watchers whose queues are not empty.
-    pub fn with_events(&self, watchers: &Watchers) -> impl Iterator<Item = i64> {
+    pub(crate) fn with_events(&self, watchers: &Watchers) -> impl Iterator<Item = i64> {
         self.listed.iter().chain(&self.held).copied().filter(move |id| {
             let phase = watchers.get(*id).map(|watcher| &watcher.phase);
             matches!(phase, Some(Phase::Synced(queue)) if !queue.is_empty())
@@ -55,7 +55,7 @@ impl Synced {
     }
 
     /// Sends queued events. A watcher whose events the log has dropped moves to `unsynced`.
-    pub fn poll(
+    pub(super) fn poll(
         &mut self,
         watchers: &mut Watchers,
         unsynced: &mut Unsynced,

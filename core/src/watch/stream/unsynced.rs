@@ -46,7 +46,7 @@ pub(super) struct Unsynced {
 }
 
 impl Unsynced {
-    pub fn new(stream: WatchStreamId, rng: Rng) -> Unsynced {
+    pub(super) fn new(stream: WatchStreamId, rng: Rng) -> Unsynced {
         Unsynced {
             stream,
             reading: BTreeSet::new(),
@@ -59,31 +59,31 @@ impl Unsynced {
         }
     }
 
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.reading.len() + self.waiting.len()
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
     /// The oldest revision that one of the watchers needs next.
-    pub fn oldest_needed(&self) -> Option<Revision> {
+    pub(crate) fn oldest_needed(&self) -> Option<Revision> {
         self.reading.first().into_iter().chain(self.waiting.first()).map(|(next, _)| *next).min()
     }
 
     /// The watcher that the next batch is read for.
-    pub fn first_reading(&self) -> Option<i64> {
+    pub(crate) fn first_reading(&self) -> Option<i64> {
         self.reading.first().map(|(_, id)| *id)
     }
 
     /// Adds a new watcher that starts in the past, at `next`.
-    pub fn insert(&mut self, id: i64, next: Revision) {
+    pub(super) fn insert(&mut self, id: i64, next: Revision) {
         self.waiting.insert((next, id));
     }
 
     /// Takes a synced watcher out of the routes, and lets it read past events from `next` on.
-    pub fn add(
+    pub(super) fn add(
         &mut self,
         id: i64,
         watcher: &mut Watcher,
@@ -96,14 +96,19 @@ impl Unsynced {
     }
 
     /// Adds a synced watcher whose queue is too long, or whose first event the log has dropped.
-    pub fn add_slow(&mut self, id: i64, watcher: &mut Watcher, routes: &mut KeyIndex<Target>) {
+    pub(crate) fn add_slow(
+        &mut self,
+        id: i64,
+        watcher: &mut Watcher,
+        routes: &mut KeyIndex<Target>,
+    ) {
         // The queue is never empty here, so the revision argument does not matter.
         let next = watcher.next(Revision::EMPTY);
         self.add(id, watcher, next, routes);
     }
 
     /// Removes all state of a watcher that has ended.
-    pub fn remove(&mut self, id: i64, watcher: &Watcher) {
+    pub(super) fn remove(&mut self, id: i64, watcher: &Watcher) {
         self.large.remove(id);
         self.spared.remove(&id);
         if let Phase::Behind { next } = watcher.phase {
@@ -115,22 +120,22 @@ impl Unsynced {
     }
 
     /// Protects a watcher from compactions until it is synced again (law 3).
-    pub fn spare(&mut self, id: i64) {
+    pub(super) fn spare(&mut self, id: i64) {
         self.spared.insert(id);
     }
 
-    pub fn spared(&self) -> impl Iterator<Item = i64> {
+    pub(super) fn spared(&self) -> impl Iterator<Item = i64> {
         self.spared.iter().copied()
     }
 
-    pub fn load_ended(&mut self, load: EventLoad) {
+    pub(crate) fn load_ended(&mut self, load: EventLoad) {
         if let Some(search) = self.loads.ended(load) {
             self.approach = Approach::after(search);
         }
     }
 
     /// Cancels the watchers whose revisions were compacted, and sends a batch of past events to the rest.
-    pub fn poll(
+    pub(super) fn poll(
         &mut self,
         watchers: &mut Watchers,
         turn: &mut PollContext<'_>,

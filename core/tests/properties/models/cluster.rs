@@ -20,7 +20,7 @@ use super::step::{Lost, Step};
 
 /// What a model is about.
 #[derive(Clone, Copy, Debug, Hash, PartialEq)]
-pub enum Rules {
+pub(super) enum Rules {
     /// Clients use all members, and forwarded proposals arrive at any later time, or never.
     Proposals,
     /// Clients use the leaders.
@@ -32,14 +32,14 @@ pub enum Rules {
 }
 
 impl Rules {
-    pub fn has_births(self) -> bool {
+    pub(super) fn has_births(self) -> bool {
         matches!(self, Rules::ManualReplacement | Rules::AutomaticReplacement)
     }
 }
 
 /// How many more steps of each kind may be taken. Kinds that are not listed are unlimited.
 #[derive(Clone, Copy, Debug, Hash)]
-pub struct Budget {
+pub(super) struct Budget {
     pub puts: u8,
     /// Elections, including failed ones.
     pub campaigns: u8,
@@ -57,7 +57,7 @@ pub struct Budget {
 }
 
 impl Budget {
-    pub const NONE: Budget = Budget {
+    pub(super) const NONE: Budget = Budget {
         puts: 0,
         campaigns: 0,
         cuts: 0,
@@ -92,7 +92,7 @@ impl Budget {
 }
 
 #[derive(Clone, Hash)]
-pub enum Machine {
+pub(super) enum Machine {
     Running(Arc<Process>),
     /// The machine has no data directory, and may ask to replace a member.
     Empty {
@@ -103,7 +103,7 @@ pub enum Machine {
 
 /// A forwarded proposal in the network.
 #[derive(Clone, Debug)]
-pub struct Delayed(RaftMessage);
+pub(super) struct Delayed(RaftMessage);
 
 impl Hash for Delayed {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
@@ -114,7 +114,7 @@ impl Hash for Delayed {
 
 /// A member that runs from an older copy of its disk, in a case that Holdfast's guarantees do not cover.
 #[derive(Clone, Copy, Debug, Hash)]
-pub struct OlderCopy {
+pub(super) struct OlderCopy {
     pub machine: u8,
     /// Its term when it stopped.
     pub term: Term,
@@ -124,7 +124,7 @@ pub struct OlderCopy {
 
 #[derive(Clone, Hash)]
 #[expect(clippy::derived_hash_with_manual_eq, reason = "equality compares the hashes")]
-pub struct Cluster {
+pub(super) struct Cluster {
     pub rules: Rules,
     pub machines: BTreeMap<u8, Machine>,
     pub ledger: Ledger,
@@ -151,7 +151,12 @@ impl fmt::Debug for Cluster {
 
 impl Cluster {
     /// A new cluster after these steps, which cost nothing.
-    pub fn after(rules: Rules, steps: &[Step], budget: Budget, turns: &mut Turns) -> Cluster {
+    pub(super) fn after(
+        rules: Rules,
+        steps: &[Step],
+        budget: Budget,
+        turns: &mut Turns,
+    ) -> Cluster {
         let mut cluster = Cluster {
             rules,
             machines: BTreeMap::new(),
@@ -171,30 +176,30 @@ impl Cluster {
     }
 
     /// Whether the breach has not happened, or has happened only outside Holdfast's guarantees.
-    pub fn avoids(&self, breach: Breach) -> bool {
+    pub(super) fn avoids(&self, breach: Breach) -> bool {
         !self.ledger.breaches.contains(&breach) || self.ledger.exception.is_some()
     }
 
-    pub fn shows(&self, sight: Sight) -> bool {
+    pub(super) fn shows(&self, sight: Sight) -> bool {
         self.ledger.sights.contains(&sight) && self.ledger.exception.is_none()
     }
 
-    pub fn process(&self, machine: u8) -> Option<&Arc<Process>> {
+    pub(super) fn process(&self, machine: u8) -> Option<&Arc<Process>> {
         let Machine::Running(process) = &self.machines[&machine] else { return None };
         Some(process)
     }
 
-    pub fn running(&self) -> impl Iterator<Item = (u8, &Summary)> {
+    pub(super) fn running(&self) -> impl Iterator<Item = (u8, &Summary)> {
         MACHINES.into_iter().filter_map(|machine| Some((machine, &self.process(machine)?.summary)))
     }
 
-    pub fn longest_log(&self) -> u64 {
+    pub(super) fn longest_log(&self) -> u64 {
         self.running().map(|(_, process)| process.disk.last().index.0).max().unwrap_or(0)
     }
 
     /// The possible steps. Once a case outside the guarantees has occurred, only elections are
     /// possible. They show the harm of that case.
-    pub fn steps(&self) -> Vec<Step> {
+    pub(super) fn steps(&self) -> Vec<Step> {
         let mut steps: Vec<Step> = (0..self.delayed.len()).map(Step::Deliver).collect();
         steps.extend(self.copy.as_ref().map(|_| Step::Restore));
         for (machine, process) in self.running() {
@@ -241,13 +246,13 @@ impl Cluster {
         }
     }
 
-    pub fn take(&mut self, step: Step, turns: &mut Turns) {
+    pub(super) fn take(&mut self, step: Step, turns: &mut Turns) {
         self.budget = self.budget.after(step).expect("only affordable steps are offered");
         self.carry_out(step, turns);
     }
 
     /// Whether the two states are equal but for their budgets.
-    pub fn is_like(&self, other: &Cluster) -> bool {
+    pub(super) fn is_like(&self, other: &Cluster) -> bool {
         Cluster { budget: other.budget, ..self.clone() } == *other
     }
 
@@ -293,7 +298,7 @@ impl Cluster {
     }
 
     /// Passes an event to a process, and returns what the process sends at once.
-    pub fn give(
+    pub(super) fn give(
         &mut self,
         machine: u8,
         event: Event,
@@ -416,7 +421,7 @@ impl Cluster {
 
 /// Whether a process has committed a member's birth (data directory id), or has met that member in
 /// this run.
-pub fn remembers(process: &Summary, member: MemberId) -> bool {
+pub(super) fn remembers(process: &Summary, member: MemberId) -> bool {
     process.memory.met.contains(&member)
         || process.disk.records_birth(member, process.status.commit)
 }

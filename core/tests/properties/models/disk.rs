@@ -14,13 +14,13 @@ use holdfast_core::raft::Boot;
 use holdfast_core::store::Store;
 
 /// The machines of the cluster. Each starts as the member whose id is the machine's number.
-pub const MACHINES: [u8; 3] = [1, 2, 3];
+pub(super) const MACHINES: [u8; 3] = [1, 2, 3];
 
-pub fn url(machine: u8) -> String {
+pub(super) fn url(machine: u8) -> String {
     format!("http://machine-{machine}")
 }
 
-pub fn founders() -> Vec<Member> {
+pub(super) fn founders() -> Vec<Member> {
     let founder = |machine: u8| Member {
         id: MemberId(machine.into()),
         peer_urls: vec![url(machine)],
@@ -29,27 +29,27 @@ pub fn founders() -> Vec<Member> {
     MACHINES.map(founder).to_vec()
 }
 
-pub fn fingerprint(value: impl Hash) -> u64 {
+pub(super) fn fingerprint(value: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);
     hasher.finish()
 }
 
 #[derive(Debug, PartialEq)]
-pub struct Checkpoint {
+pub(super) struct Checkpoint {
     pub meta: SnapshotMeta,
     pub store: MemoryStore,
     fingerprint: u64,
 }
 
 impl Checkpoint {
-    pub fn new(meta: SnapshotMeta, store: MemoryStore) -> Arc<Checkpoint> {
+    pub(super) fn new(meta: SnapshotMeta, store: MemoryStore) -> Arc<Checkpoint> {
         Arc::new(Checkpoint { fingerprint: fingerprint(format!("{store:?}")), meta, store })
     }
 }
 
 #[derive(Clone, Debug)]
-pub struct Disk {
+pub(super) struct Disk {
     pub id: MemberId,
     pub birth: u64,
     pub checkpoint: Arc<Checkpoint>,
@@ -71,7 +71,7 @@ impl Hash for Disk {
 
 impl Disk {
     /// A new data directory.
-    pub fn new(id: MemberId, birth: u64) -> Disk {
+    pub(super) fn new(id: MemberId, birth: u64) -> Disk {
         let (founders, mut store) = (founders(), MemoryStore::default());
         store.absorb(&mut machine::genesis(&founders));
         let voters = founders.iter().map(|founder| founder.id).collect();
@@ -80,7 +80,7 @@ impl Disk {
         Disk { id, birth, checkpoint, hard_state, entries: Vec::new(), tail: None }
     }
 
-    pub fn boot(&self) -> Boot {
+    pub(super) fn boot(&self) -> Boot {
         Boot {
             checkpoint: self.checkpoint.meta.clone(),
             hard_state: self.hard_state,
@@ -90,7 +90,7 @@ impl Disk {
         }
     }
 
-    pub fn append(&mut self, append: Append) {
+    pub(super) fn append(&mut self, append: Append) {
         if let Some(first) = append.entries.first() {
             self.entries.retain(|entry| entry.at.index < first.at.index);
         }
@@ -98,22 +98,22 @@ impl Disk {
         self.hard_state = append.hard_state;
     }
 
-    pub fn set_checkpoint(&mut self, checkpoint: Arc<Checkpoint>) {
+    pub(super) fn set_checkpoint(&mut self, checkpoint: Arc<Checkpoint>) {
         self.entries.retain(|entry| entry.at.index > checkpoint.meta.at.index);
         self.checkpoint = checkpoint;
     }
 
-    pub fn last(&self) -> Position {
+    pub(super) fn last(&self) -> Position {
         self.entries.last().map_or(self.checkpoint.meta.at, |entry| entry.at)
     }
 
     /// Whether the log or the checkpoint has this committed entry.
-    pub fn has(&self, at: Position) -> bool {
+    pub(super) fn has(&self, at: Position) -> bool {
         at.index <= self.checkpoint.meta.at.index || self.entries.iter().any(|entry| entry.at == at)
     }
 
     /// Whether an entry up to `upto` records a birth (data directory id) for the member.
-    pub fn records_birth(&self, of: MemberId, upto: Index) -> bool {
+    pub(super) fn records_birth(&self, of: MemberId, upto: Index) -> bool {
         let entries = self.entries.iter().filter(|entry| entry.at.index <= upto);
         let entries = entries.filter(|entry| entry.kind == EntryKind::Normal);
         let mut commands =

@@ -95,7 +95,7 @@ impl Exchange<'_> {
 }
 
 impl Cluster {
-    pub fn campaign(&mut self, candidate: u8, voter: u8, lost: Lost, turns: &mut Turns) {
+    pub(super) fn campaign(&mut self, candidate: u8, voter: u8, lost: Lost, turns: &mut Turns) {
         for machine in [candidate, voter] {
             for _ in 0..TICKS_MAX {
                 if self.summary(machine).is_some_and(|process| process.status.leader.is_some()) {
@@ -125,7 +125,7 @@ impl Cluster {
 
     /// Lets one heartbeat pass. In models with births (data directory ids) and replacements, which
     /// wait for timers, it lets heartbeats pass until something changes.
-    pub fn replicate(&mut self, leader: u8, follower: u8, lost: Lost, turns: &mut Turns) {
+    pub(super) fn replicate(&mut self, leader: u8, follower: u8, lost: Lost, turns: &mut Turns) {
         let knew_of_loss = self.summary(follower).is_some_and(Summary::knows_of_loss);
         let Some(mut exchange) = self.connect([leader, follower], Topic::Replication(lost), turns)
         else {
@@ -162,7 +162,7 @@ impl Cluster {
         });
     }
 
-    pub fn repair(&mut self, machine: u8, peer: u8, turns: &mut Turns) {
+    pub(super) fn repair(&mut self, machine: u8, peer: u8, turns: &mut Turns) {
         let Some(mut exchange) = self.connect([machine, peer], Topic::Repair, turns) else {
             return;
         };

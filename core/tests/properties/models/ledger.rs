@@ -9,7 +9,7 @@ use super::member::Summary;
 
 /// Something that must not happen.
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Breach {
+pub(super) enum Breach {
     AppliedTwice,
     /// A new leader lacks a committed entry.
     IncompleteLeader,
@@ -22,7 +22,7 @@ pub enum Breach {
 
 /// A case that Holdfast's guarantees do not cover.
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq)]
-pub enum Exception {
+pub(super) enum Exception {
     /// An older copy of a disk has talked to a peer that cannot know what the copy lacks.
     CopyUnnoticed,
     /// Like `CopyUnnoticed`, and that peer is the leader of the member's last term.
@@ -34,7 +34,7 @@ pub enum Exception {
 
 /// A situation that a model must reach at least once. A state records only those of its last step.
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Sight {
+pub(super) enum Sight {
     /// A forwarded proposal has reached the leader of a later term.
     LateProposal,
     /// A member with lost entries has not voted for a candidate whose log is as long as its own.
@@ -49,7 +49,7 @@ pub enum Sight {
 }
 
 #[derive(Clone, Debug, Default, Hash)]
-pub struct Ledger {
+pub(super) struct Ledger {
     /// The term of each entry that any member has taken for committed.
     pub committed: BTreeMap<Index, Term>,
     /// The candidate that each machine has voted for in each term.
@@ -63,7 +63,7 @@ pub struct Ledger {
 
 impl Ledger {
     /// Notes a message when it is sent, because a vote counts even if it is lost.
-    pub fn sent(&mut self, machine: u8, message: &RaftMessage) {
+    pub(super) fn sent(&mut self, machine: u8, message: &RaftMessage) {
         let candidate = match message.kind {
             RaftKind::RequestVote => message.from,
             RaftKind::RequestVoteResponse if !message.reject => message.to,
@@ -75,7 +75,7 @@ impl Ledger {
     }
 
     /// Records how an event has changed a process.
-    pub fn observe(&mut self, before: &Summary, after: &Summary) {
+    pub(super) fn observe(&mut self, before: &Summary, after: &Summary) {
         if after.memory.version_max > 1 {
             self.breaches.insert(Breach::AppliedTwice);
         }

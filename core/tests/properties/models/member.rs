@@ -30,14 +30,14 @@ use super::disk::{Checkpoint, Disk, fingerprint, founders};
 
 const HEARTBEAT: Duration = Duration::from_millis(200);
 /// The heartbeats in an election timeout: the least that the product allows.
-pub const ELECTION_TICKS: u32 = 5;
+pub(super) const ELECTION_TICKS: u32 = 5;
 /// The id of a member's replacement is the member's id plus this number.
-pub const SUCCESSOR_STEP: u64 = 17;
+pub(super) const SUCCESSOR_STEP: u64 = 17;
 const TURNS_MAX: usize = 100;
 
 /// Everything that determines how a process begins.
 #[derive(Clone, Debug, Hash)]
-pub struct Start {
+pub(super) struct Start {
     pub disk: Disk,
     pub run: Incarnation,
     pub records_birth: bool,
@@ -47,14 +47,14 @@ pub struct Start {
 /// What travels from one member to another.
 #[derive(Clone, Debug, PartialEq)]
 #[expect(clippy::large_enum_variant, reason = "nearly all of them are messages")]
-pub enum Parcel {
+pub(super) enum Parcel {
     Message(Message),
     Snapshot(Term, Arc<Checkpoint>),
 }
 
 /// What happens to a process.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Event {
+pub(super) enum Event {
     /// One heartbeat period passes.
     Tick,
     /// A client puts the key with this number.
@@ -72,7 +72,7 @@ pub enum Event {
 
 /// A process's reaction to one event.
 #[derive(Debug, Default)]
-pub struct Reaction {
+pub(super) struct Reaction {
     pub sent: Vec<(MemberId, Parcel)>,
     pub objection: Option<PeerRefusal>,
     pub has_halted: bool,
@@ -80,7 +80,7 @@ pub struct Reaction {
 
 /// What the model has seen in a process's input and output. A restart loses this knowledge.
 #[derive(Clone, Debug, Default, Hash, PartialEq)]
-pub struct Memory {
+pub(super) struct Memory {
     /// The peers that the process has connected to, if births (data directory ids) are recorded.
     pub met: BTreeSet<MemberId>,
     /// While it leads: the highest acknowledgement of each follower in this term.
@@ -101,7 +101,7 @@ pub struct Memory {
 
 /// What the model knows of a process. States with equal summaries count as one.
 #[derive(Clone, Debug)]
-pub struct Summary {
+pub(super) struct Summary {
     pub disk: Arc<Disk>,
     pub run: Incarnation,
     pub status: Status,
@@ -113,7 +113,7 @@ pub struct Summary {
 }
 
 impl Summary {
-    pub fn fingerprint(&self) -> u64 {
+    pub(super) fn fingerprint(&self) -> u64 {
         let Status { term, leader, role, commit, applied, pending, .. } = self.status;
         // A round of PreVote that has failed leaves no trace.
         let role = if role == Role::PreCandidate { Role::Follower } else { role };
@@ -121,7 +121,7 @@ impl Summary {
         fingerprint((&self.disk, self.run, status, &self.memory))
     }
 
-    pub fn hello(&self) -> PeerHello {
+    pub(super) fn hello(&self) -> PeerHello {
         let (incarnation, last, birth) = (self.run, self.disk.last(), self.disk.birth);
         PeerHello {
             incarnation,
@@ -134,17 +134,17 @@ impl Summary {
         }
     }
 
-    pub fn leads(&self) -> bool {
+    pub(super) fn leads(&self) -> bool {
         self.status.role == Role::Leader
     }
 
     /// Whether its disk says that its log lacks entries.
-    pub fn knows_of_loss(&self) -> bool {
+    pub(super) fn knows_of_loss(&self) -> bool {
         self.disk.tail > Some(self.disk.last())
     }
 }
 
-pub struct Member {
+pub(super) struct Member {
     node: Node,
     admission: Admission,
     store: MemoryStore,
@@ -160,7 +160,7 @@ pub struct Member {
 }
 
 impl Member {
-    pub fn new(start: &Start) -> Member {
+    pub(super) fn new(start: &Start) -> Member {
         let Start { disk, run, records_birth, replaces_members } = start.clone();
         let limits = Limits {
             heartbeat: HEARTBEAT,
@@ -218,7 +218,7 @@ impl Member {
         member
     }
 
-    pub fn react(&mut self, event: &Event) -> Reaction {
+    pub(super) fn react(&mut self, event: &Event) -> Reaction {
         let (mut reaction, before) = (Reaction::default(), self.summary.status);
         let input = self.input(event.clone(), &mut reaction);
         self.run_until_idle(input, &mut reaction);

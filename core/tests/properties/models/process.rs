@@ -16,7 +16,7 @@ use super::member::{Event, Member, Reaction, Start, Summary};
 /// The cache is emptied at this size.
 const CACHED_MAX: usize = 500_000;
 
-pub struct Process {
+pub(super) struct Process {
     number: u64,
     origin: Origin,
     pub summary: Summary,
@@ -56,7 +56,7 @@ impl Process {
 
 /// Computes and caches what processes do.
 #[derive(Default)]
-pub struct Turns {
+pub(super) struct Turns {
     count: u64,
     /// The new processes, by the hash of their start parameters.
     started: BTreeMap<u64, Arc<Process>>,
@@ -67,7 +67,7 @@ pub struct Turns {
 }
 
 impl Turns {
-    pub fn start(&mut self, start: Start) -> Arc<Process> {
+    pub(super) fn start(&mut self, start: Start) -> Arc<Process> {
         let key = fingerprint(&start);
         if !self.started.contains_key(&key) {
             let member = Member::new(&start);
@@ -77,7 +77,7 @@ impl Turns {
         self.started[&key].clone()
     }
 
-    pub fn after(&mut self, before: &Arc<Process>, event: Event) -> Arc<Process> {
+    pub(super) fn after(&mut self, before: &Arc<Process>, event: Event) -> Arc<Process> {
         let mut cached = self.successors.get(&before.number).into_iter().flatten();
         let follows =
             |next: &&Arc<Process>| matches!(&next.origin, Origin::After(_, by) if *by == event);

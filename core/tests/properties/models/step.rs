@@ -1,7 +1,7 @@
 //! The steps between two states of a cluster. Numbers name machines.
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Step {
+pub(super) enum Step {
     /// A client of this machine puts a new key.
     Put(u8),
     /// The election timeouts of both members pass. The candidate then asks the voter for its vote.
@@ -51,10 +51,11 @@ pub enum Step {
 }
 
 /// After these steps n1 leads, and all members have committed its first entry.
-pub const FOUNDING: [Step; 3] = [Step::elect(1, 2), Step::replicate(1, 2), Step::replicate(1, 3)];
+pub(super) const FOUNDING: [Step; 3] =
+    [Step::elect(1, 2), Step::replicate(1, 2), Step::replicate(1, 3)];
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Lost {
+pub(super) enum Lost {
     Nothing,
     /// The requests for a vote, or the entries, are lost. PreVote and heartbeats arrive.
     Requests,
@@ -64,7 +65,7 @@ pub enum Lost {
 
 impl Step {
     /// The same step without its loss of messages; `None` if it loses none.
-    pub fn lossless(self) -> Option<Step> {
+    pub(super) fn lossless(self) -> Option<Step> {
         let step = match self {
             Step::Campaign { candidate, voter, .. } => Step::elect(candidate, voter),
             Step::Replicate { leader, follower, .. } => Step::replicate(leader, follower),
@@ -73,11 +74,11 @@ impl Step {
         (step != self).then_some(step)
     }
 
-    pub const fn elect(candidate: u8, voter: u8) -> Step {
+    pub(super) const fn elect(candidate: u8, voter: u8) -> Step {
         Step::Campaign { candidate, voter, lost: Lost::Nothing }
     }
 
-    pub const fn replicate(leader: u8, follower: u8) -> Step {
+    pub(super) const fn replicate(leader: u8, follower: u8) -> Step {
         Step::Replicate { leader, follower, lost: Lost::Nothing }
     }
 }

@@ -133,7 +133,7 @@ impl Signer {
         Ok(Signer { method, key, ttl: options.ttl.unwrap_or(TTL) })
     }
 
-    pub fn can_sign(&self) -> bool {
+    pub(crate) fn can_sign(&self) -> bool {
         self.key.can_sign()
     }
 

@@ -26,7 +26,7 @@ fn key_of(token: &str) -> u64 {
 
 impl VerifiedTokens {
     /// The claims of a remembered token, also if it has expired.
-    pub fn known(&self, token: &str) -> Option<&Claims> {
+    pub(crate) fn known(&self, token: &str) -> Option<&Claims> {
         self.claims
             .get(&key_of(token))
             .filter(|(known, _)| **known == *token)
@@ -34,7 +34,7 @@ impl VerifiedTokens {
     }
 
     /// The claims of a valid token. `verify` is called if the token is not remembered.
-    pub fn valid(
+    pub(crate) fn valid(
         &mut self,
         token: &str,
         now: u64,

@@ -41,7 +41,12 @@ pub(super) struct Senders {
 impl Senders {
     /// The members that a starting member finds on its disk. `state` is the membership in its
     /// applied state.
-    pub fn at_start(state: &Membership, node: &Node, engine: &Engine, disk: &dyn Disk) -> Senders {
+    pub(super) fn at_start(
+        state: &Membership,
+        node: &Node,
+        engine: &Engine,
+        disk: &dyn Disk,
+    ) -> Senders {
         let (mut senders, (saved, _)) = (Senders::default(), engine.checkpoint());
         senders.members.extend(saved.voters.iter().chain(&saved.learners));
         if node.lacks_state() || node.virtual_tail().is_some() {
@@ -54,14 +59,14 @@ impl Senders {
     }
 
     /// Adds the members of a newer state. The log may have added others already.
-    pub fn set_membership(&mut self, state: &Membership) {
+    pub(super) fn set_membership(&mut self, state: &Membership) {
         self.members.extend(state.members.keys());
         self.members.retain(|member| !state.removed.contains(member));
     }
 
     /// Notes the member that a log entry adds. The entry need not be committed: a member that
     /// cannot apply its log must still know its peers.
-    pub fn appended(&mut self, entry: &Entry) {
+    pub(super) fn appended(&mut self, entry: &Entry) {
         if entry.kind != EntryKind::Normal
             && let Ok(command) = codec::decode_change(&entry.data)
             && let Op::Member(MemberChange::Add { id, .. }) = command.op
@@ -71,14 +76,14 @@ impl Senders {
     }
 
     /// The message, if this member may act on it.
-    pub fn admit(&self, from: MemberId, message: Message) -> Option<Message> {
+    pub(super) fn admit(&self, from: MemberId, message: Message) -> Option<Message> {
         (self.members.contains(&from) || is_open(&message)).then_some(message)
     }
 
     /// Removes the entries from an answer to a non-member (law 3). The empty answer ends that
     /// peer's requests for entries, so that it can ask a member for a snapshot instead.
     #[inline]
-    pub fn withhold(&self, to: MemberId, message: &mut Message) {
+    pub(super) fn withhold(&self, to: MemberId, message: &mut Message) {
         if let Message::Repair(Repair::Entries { answer, .. }) = message
             && !self.members.contains(&to)
         {
@@ -87,7 +92,7 @@ impl Senders {
     }
 
     /// The warning about a dropped message, unless one was issued recently.
-    pub fn warning(&mut self, now: Instant, from: MemberId) -> Option<String> {
+    pub(super) fn warning(&mut self, now: Instant, from: MemberId) -> Option<String> {
         (now >= self.next_warning).then(|| {
             self.next_warning = now + WARNING_PAUSE;
             format!(

@@ -88,7 +88,7 @@ pub(super) struct Calls {
 }
 
 impl Calls {
-    pub fn new(config: &EdgeConfig, readers: Box<dyn Readers>) -> Calls {
+    pub(super) fn new(config: &EdgeConfig, readers: Box<dyn Readers>) -> Calls {
         Calls {
             requests: Requests::new(config),
             admission: Admission::new(&config.limits, &config.writes),
@@ -100,89 +100,89 @@ impl Calls {
         }
     }
 
-    pub fn tick(&mut self, now: Instant) {
+    pub(super) fn tick(&mut self, now: Instant) {
         self.requests.tick(now);
         self.reads.tick(now);
     }
 
     /// Notes that a call is cancelled. Its removal comes later, because a connection can end with
     /// thousands of calls.
-    pub fn cancel(&mut self, call: StreamId) {
+    pub(super) fn cancel(&mut self, call: StreamId) {
         self.cancelled.insert(call);
     }
 
     /// Notes that a snapshot from a peer has replaced the state.
-    pub fn restored(&mut self) {
+    pub(super) fn restored(&mut self) {
         self.reads.restored();
     }
 
     /// Lets the readers load previous pairs for watchers.
-    pub fn preload(&mut self, preload: Preload, source: &Source) {
+    pub(super) fn preload(&mut self, preload: Preload, source: &Source) {
         self.reads.preload(preload, source);
     }
 
     /// Lets the readers load the past events that watchers wait for.
-    pub fn load_events(&mut self, hub: &mut Hub, source: &Source) {
+    pub(crate) fn load_events(&mut self, hub: &mut Hub, source: &Source) {
         self.reads.exchange_loads(hub, source);
     }
 
     /// Starts hashing for a compaction from `before` to `revision`. `source` is the state published
     /// with it.
-    pub fn compacted(&mut self, revision: Revision, before: Revision, source: &Source) {
+    pub(super) fn compacted(&mut self, revision: Revision, before: Revision, source: &Source) {
         self.reads.compacted(revision, before, source);
     }
 
     /// The part of this turn's budget that the reads have left for watches and other long streams.
-    pub fn stream_budget(&mut self) -> &mut Budget {
+    pub(crate) fn stream_budget(&mut self) -> &mut Budget {
         self.reads.stream_budget()
     }
 
     /// The next time at which a call has work, even if the driver has none. The deadlines of
     /// requests are not included, because the driver normally answers them in time.
-    pub fn deadline(&self) -> Instant {
+    pub(super) fn deadline(&self) -> Instant {
         if self.reads.is_busy() || self.requests.has_unsent() {
             return Instant(0);
         }
         self.reads.deadline().min(self.waits.deadline()).min(self.admission.deadline())
     }
 
-    pub fn observe(&mut self, now: Instant, status: &Status) {
+    pub(super) fn observe(&mut self, now: Instant, status: &Status) {
         self.admission.observe(now, status);
     }
 
     /// Whether a call waits for an entry to be applied, or a write waits for admission.
-    pub fn awaits_state(&self) -> bool {
+    pub(crate) fn awaits_state(&self) -> bool {
         self.waits.awaits_entry() || self.admission.has_waiting()
     }
 
-    pub fn holds_watch_request(&self, stream: WatchStreamId) -> bool {
+    pub(crate) fn holds_watch_request(&self, stream: WatchStreamId) -> bool {
         self.waits.entry_of_stream(stream).is_some()
     }
 
-    pub fn delays(&self) -> Delays {
+    pub(super) fn delays(&self) -> Delays {
         self.admission.delays()
     }
 
-    pub fn take_overloaded(&mut self, call: StreamId) -> bool {
+    pub(crate) fn take_overloaded(&mut self, call: StreamId) -> bool {
         self.answers.take_overloaded(call)
     }
 
-    pub fn answers_len(&self) -> usize {
+    pub(crate) fn answers_len(&self) -> usize {
         self.answers.len()
     }
 
     /// Number of requests at the driver and of calls that wait for a state.
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.requests.len() + self.waits.len()
     }
 
     /// Number of reads that have their read index, or need none, and are not answered.
-    pub fn reads_len(&self) -> usize {
+    pub(crate) fn reads_len(&self) -> usize {
         self.reads.len()
     }
 
     #[cfg(test)]
-    pub fn cancelled(&self) -> &BTreeSet<StreamId> {
+    pub(super) fn cancelled(&self) -> &BTreeSet<StreamId> {
         &self.cancelled
     }
 

@@ -23,11 +23,11 @@ pub(super) struct MemberState {
 
 impl MemberState {
     /// Whether hashes must match etcd's or only Holdfast's. Clients compare the hashes of all members.
-    pub fn audience(&self) -> Audience {
+    pub(super) fn audience(&self) -> Audience {
         if self.status().is_beside_etcd { Audience::Etcd } else { Audience::Holdfast }
     }
 
-    pub fn new(snapshot: Snapshot) -> MemberState {
+    pub(super) fn new(snapshot: Snapshot) -> MemberState {
         let header = Header { revision: snapshot.mark().revision, ..Header::default() };
         MemberState {
             compacted: machine::finished_compaction(&snapshot),
@@ -37,12 +37,12 @@ impl MemberState {
         }
     }
 
-    pub fn tick(&mut self, now: Instant) {
+    pub(super) fn tick(&mut self, now: Instant) {
         self.now = self.now.max(now);
     }
 
     /// Takes a new snapshot, and returns the previous one. `restored` says that a peer has sent it.
-    pub fn published(&mut self, snapshot: Snapshot, restored: bool) -> Snapshot {
+    pub(super) fn published(&mut self, snapshot: Snapshot, restored: bool) -> Snapshot {
         self.source.header.revision = snapshot.mark().revision;
         if restored {
             self.compacted = machine::finished_compaction(&snapshot);
@@ -51,7 +51,7 @@ impl MemberState {
     }
 
     /// Takes the status and the facts of the driver's turn.
-    pub fn turned(&mut self, status: Status, facts: &[Fact]) {
+    pub(super) fn turned(&mut self, status: Status, facts: &[Fact]) {
         self.status = status;
         self.source.header.term = status.term;
         for fact in facts {
@@ -62,34 +62,34 @@ impl MemberState {
     }
 
     /// The latest time that the edge was given.
-    pub fn now(&self) -> Instant {
+    pub(super) fn now(&self) -> Instant {
         self.now
     }
 
     /// The newest snapshot, with the header of the answers that are read from it.
-    pub fn source(&self) -> &Source {
+    pub(super) fn source(&self) -> &Source {
         &self.source
     }
 
-    pub fn snapshot(&self) -> &Snapshot {
+    pub(super) fn snapshot(&self) -> &Snapshot {
         &self.source.snapshot
     }
 
-    pub fn status(&self) -> Status {
+    pub(super) fn status(&self) -> Status {
         self.status
     }
 
-    pub fn is_leader(&self) -> bool {
+    pub(super) fn is_leader(&self) -> bool {
         self.status.role == Role::Leader
     }
 
     /// The last entry in the snapshot.
-    pub fn applied(&self) -> Index {
+    pub(super) fn applied(&self) -> Index {
         self.snapshot().mark().applied.index
     }
 
     /// The last compaction that this member has carried out.
-    pub fn compacted(&self) -> Revision {
+    pub(super) fn compacted(&self) -> Revision {
         self.compacted
     }
 }

@@ -27,7 +27,7 @@ pub(super) struct UsersChange {
 }
 
 impl UsersChange {
-    pub fn of(previous: &Snapshot, publication: &Publication) -> UsersChange {
+    pub(super) fn of(previous: &Snapshot, publication: &Publication) -> UsersChange {
         let Publication { snapshot, tokens, restored, .. } = publication;
         let deleted = tokens.iter().filter_map(|change| match change {
             TokenChange::Revoked { user, is_deleted: true } => Some(user.clone().into()),

@@ -51,7 +51,7 @@ pub(super) struct Watches {
 
 impl Watches {
     /// `patience` is the longest wait for the repair of a value.
-    pub fn new(options: HubOptions, snapshot: &Snapshot, patience: Duration) -> Watches {
+    pub(super) fn new(options: HubOptions, snapshot: &Snapshot, patience: Duration) -> Watches {
         let hub = Hub::new(options, snapshot.mark()).with_event_loads();
         Watches {
             hub,
@@ -63,13 +63,13 @@ impl Watches {
         }
     }
 
-    pub fn open(&mut self, stream: WatchStreamId, by: &Credential, now: Instant) {
+    pub(super) fn open(&mut self, stream: WatchStreamId, by: &Credential, now: Instant) {
         self.callers.insert(stream, by.clone());
         self.hub.open(stream, now);
     }
 
     /// Checks all watchers after a change of users, roles or authentication (laws 1 and 3).
-    pub fn check_permissions(
+    pub(super) fn check_permissions(
         &mut self,
         change: &UsersChange,
         access: &mut Access,
@@ -107,7 +107,7 @@ impl Watches {
     ///
     /// # Errors
     /// The state cannot be read, and no repair can help.
-    pub fn poll(
+    pub(super) fn poll(
         &mut self,
         stream: WatchStreamId,
         state: &MemberState,
@@ -132,7 +132,7 @@ impl Watches {
     }
 
     /// Lets the streams that wait for a repair try again, if that is due.
-    pub fn retry_damaged(&mut self, now: Instant) {
+    pub(crate) fn retry_damaged(&mut self, now: Instant) {
         if self.retry_at <= now {
             self.retry_at = Instant::NEVER;
             self.damaged.keys().for_each(|stream| self.hub.resume(*stream));
@@ -140,12 +140,12 @@ impl Watches {
     }
 
     /// The next time at which the watches have work, even if the driver has no turn.
-    pub fn deadline(&self) -> Instant {
+    pub(super) fn deadline(&self) -> Instant {
         let ended = if self.without_login.is_empty() { Instant::NEVER } else { Instant(0) };
         self.hub.deadline().min(self.retry_at).min(ended)
     }
 
-    pub fn close(&mut self, stream: WatchStreamId) {
+    pub(super) fn close(&mut self, stream: WatchStreamId) {
         self.callers.remove(&stream);
         self.damaged.remove(&stream);
         self.hub.close(stream);
@@ -153,7 +153,7 @@ impl Watches {
 
     /// Handles a request whose caller can be identified. As in etcd, a negative start revision is
     /// refused before the permission check. All other checks follow the permission check.
-    pub fn request(
+    pub(super) fn request(
         &mut self,
         stream: WatchStreamId,
         request: WatchRequest,
@@ -180,13 +180,18 @@ impl Watches {
     }
 
     /// Refuses a new watcher with a response that is marked as both created and cancelled.
-    pub fn refuse(&mut self, stream: WatchStreamId, rejection: Rejection, snapshot: &Snapshot) {
+    pub(super) fn refuse(
+        &mut self,
+        stream: WatchStreamId,
+        rejection: Rejection,
+        snapshot: &Snapshot,
+    ) {
         self.hub.refuse(stream, &cancel_reason(rejection), snapshot);
     }
 
     /// Passes on the events between `previous` and the newest snapshot. Returns the previous pairs
     /// that must be loaded from the disk for watchers.
-    pub fn published(
+    pub(super) fn published(
         &mut self,
         events: Vec<Event>,
         previous: &Snapshot,
@@ -199,7 +204,7 @@ impl Watches {
     /// After a compaction, gives the hub a snapshot that still has the compacted changes. Only a
     /// checkpoint removes records. So the newest snapshot is used, unless a checkpoint lies between
     /// it and `previous`.
-    pub fn keep_state(&mut self, previous: Snapshot, state: &MemberState) {
+    pub(crate) fn keep_state(&mut self, previous: Snapshot, state: &MemberState) {
         let (newest, first) = (state.snapshot(), previous.mark().compacted);
         if newest.mark().compacted > first {
             let kept = if newest.has_files_of(&previous) { newest.clone() } else { previous };
@@ -208,7 +213,7 @@ impl Watches {
     }
 
     /// The next stream that has something to send, while `budget` lasts.
-    pub fn next_ready(
+    pub(super) fn next_ready(
         &mut self,
         snapshot: &Snapshot,
         budget: &mut Budget,

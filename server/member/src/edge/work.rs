@@ -94,7 +94,7 @@ pub(super) enum LeasesLeft {
 
 impl LeasesLeft {
     /// All leases, in the leader's order if there is one.
-    pub fn new(order: Option<Arc<[LeaseId]>>) -> LeasesLeft {
+    pub(super) fn new(order: Option<Arc<[LeaseId]>>) -> LeasesLeft {
         let listed = HashSet::new();
         match order {
             Some(order) => LeasesLeft::InOrder(order, 0, listed),
@@ -150,7 +150,7 @@ pub(super) struct Lease {
 
 impl ReadWork {
     /// The read's ticket in the queue for memory, if its last step has stopped for lack of memory.
-    pub fn starved(&self) -> Option<u64> {
+    pub(super) fn starved(&self) -> Option<u64> {
         match self {
             ReadWork::Range(scan) => scan.starved(),
             ReadWork::Resolution(resolution) => resolution.starved(),
@@ -165,7 +165,11 @@ impl ReadWork {
     }
 
     /// Continues until the budget is spent. Returns true when the answer is complete.
-    pub fn step(&mut self, snapshot: &Snapshot, budget: &mut Budget) -> Result<bool, ReadError> {
+    pub(super) fn step(
+        &mut self,
+        snapshot: &Snapshot,
+        budget: &mut Budget,
+    ) -> Result<bool, ReadError> {
         match self {
             ReadWork::Range(scan) => scan.step(snapshot, budget),
             ReadWork::Resolution(resolution) => resolution.step(snapshot, budget),
@@ -219,7 +223,7 @@ impl ReadWork {
     }
 
     /// The answer. Call it when a step has returned true.
-    pub fn into_answer(self) -> AnswerBody {
+    pub(super) fn into_answer(self) -> AnswerBody {
         match self {
             ReadWork::Range(scan) => AnswerBody::Range(scan.into_answer()),
             ReadWork::Resolution(resolution) => resolution.into_answer(),

@@ -43,14 +43,14 @@ pub(super) struct Caller {
 
 impl Caller {
     /// Why the caller must get no messages over this connection. `member update` may change that.
-    pub fn obstacle(&self, queue: &Queue) -> Option<&'static str> {
+    pub(super) fn obstacle(&self, queue: &Queue) -> Option<&'static str> {
         let listed = &queue.places.borrow().listed;
         let is_listed = listed.is_empty() || listed.iter().any(|place| self.named.contains(place));
         self.lack.or((!is_listed).then_some("the peer advertises none of its listed URLs"))
     }
 
     /// Lets the task of the connection send the peer's queue, until the connection ends.
-    pub async fn carry_queue(&self) -> End {
+    pub(crate) async fn carry_queue(&self) -> End {
         self.chosen.notify_one();
         self.ended.notified().await;
         self.end.get()
@@ -72,7 +72,12 @@ pub(super) struct Call<'a> {
 }
 
 impl<'a> Call<'a> {
-    pub fn new(peers: &'a Peers, peer: MemberId, link: &Link, security: Security) -> Call<'a> {
+    pub(super) fn new(
+        peers: &'a Peers,
+        peer: MemberId,
+        link: &Link,
+        security: Security,
+    ) -> Call<'a> {
         let queue = peers.queues.borrow().get(&peer).cloned().unwrap_or_default();
         let places = queue.places.borrow().all();
         let lacks_tls = security == Security::Plain && places.iter().all(|place| is_secure(place));
@@ -100,7 +105,7 @@ impl<'a> Call<'a> {
     }
 
     /// Records the bytes received in one read, and the bytes sent in reply.
-    pub fn note_traffic(&self, now: Instant, received: usize, sent: usize) {
+    pub(crate) fn note_traffic(&self, now: Instant, received: usize, sent: usize) {
         self.queue.tally.received_bytes.add(received as u64);
         self.queue.tally.sent_bytes.add(sent as u64);
         self.caller.heard_at.set(now);
@@ -110,14 +115,14 @@ impl<'a> Call<'a> {
     }
 
     /// Waits until the connection is chosen to carry this member's messages.
-    pub async fn chosen(call: Option<&'a Call<'a>>) -> &'a Call<'a> {
+    pub(super) async fn chosen(call: Option<&'a Call<'a>>) -> &'a Call<'a> {
         let Some(call) = call else { return std::future::pending().await };
         call.caller.chosen.notified().await;
         call
     }
 
     /// Sends and receives messages until the connection ends.
-    pub async fn talk(
+    pub(super) async fn talk(
         &self,
         runtime: &impl Runtime,
         mut link: Link,

@@ -66,7 +66,12 @@ pub(super) struct Dialler<R> {
 }
 
 impl<R: Runtime> Dialler<R> {
-    pub fn new(peers: Rc<Peers>, runtime: R, peer: MemberId, queue: Rc<Queue>) -> Dialler<R> {
+    pub(super) fn new(
+        peers: Rc<Peers>,
+        runtime: R,
+        peer: MemberId,
+        queue: Rc<Queue>,
+    ) -> Dialler<R> {
         Dialler {
             peers,
             runtime,
@@ -82,7 +87,7 @@ impl<R: Runtime> Dialler<R> {
         }
     }
 
-    pub async fn run(mut self) {
+    pub(super) async fn run(mut self) {
         while !self.queue.gone.get() {
             if self.dial_round().await {
                 (self.has_failed, self.misses) = (false, 0);

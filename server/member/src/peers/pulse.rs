@@ -34,7 +34,7 @@ pub(super) struct Pulse {
 
 impl Pulse {
     /// Call this with the events of each read, before the link's output is written.
-    pub fn note_read(
+    pub(super) fn note_read(
         &mut self,
         now: Instant,
         link: &mut Link,

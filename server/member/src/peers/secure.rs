@@ -34,7 +34,7 @@ impl Peers {
     }
 
     /// Like [`Peers::listen_to`], after a TLS handshake.
-    pub async fn listen_securely<R: Runtime>(
+    pub(crate) async fn listen_securely<R: Runtime>(
         self: &std::rc::Rc<Peers>,
         runtime: &R,
         mut stream: R::Stream,

@@ -25,15 +25,15 @@ pub(super) struct Stranger<'a> {
 }
 
 impl Strangers {
-    pub fn new(max: usize) -> Strangers {
+    pub(super) fn new(max: usize) -> Strangers {
         Strangers { open: RefCell::default(), max: Cell::new(max) }
     }
 
-    pub fn get(&self) -> usize {
+    pub(super) fn get(&self) -> usize {
         self.open.borrow().len()
     }
 
-    pub fn enter(&self) -> Stranger<'_> {
+    pub(super) fn enter(&self) -> Stranger<'_> {
         let (mut open, displaced) = (self.open.borrow_mut(), Rc::new(Notify::new()));
         if open.len() >= self.max.get() {
             open.pop_front().inspect(|oldest| oldest.notify_one());
@@ -44,12 +44,12 @@ impl Strangers {
 }
 
 impl Stranger<'_> {
-    pub async fn displaced(&self) {
+    pub(super) async fn displaced(&self) {
         self.displaced.notified().await;
     }
 
     /// The other end has identified itself, so the connection does not count any more.
-    pub fn leave(&self) {
+    pub(super) fn leave(&self) {
         self.all.open.borrow_mut().retain(|one| !Rc::ptr_eq(one, &self.displaced));
     }
 }

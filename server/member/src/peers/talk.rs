@@ -53,7 +53,7 @@ pub(super) struct Talk<'a, R> {
 }
 
 impl<'a, R: Runtime> Talk<'a, R> {
-    pub fn new(
+    pub(super) fn new(
         peers: &'a Peers,
         runtime: &'a R,
         peer: MemberId,
@@ -66,7 +66,7 @@ impl<'a, R: Runtime> Talk<'a, R> {
     }
 
     /// Runs until the connection breaks, or a ping is not answered.
-    pub async fn run(mut self, stream: impl AsyncRead + AsyncWrite + Unpin) -> End {
+    pub(super) async fn run(mut self, stream: impl AsyncRead + AsyncWrite + Unpin) -> End {
         let (runtime, queue) = (self.runtime, self.queue);
         let (mut reader, mut writer) = tokio::io::split(stream);
         let (mut tick, mut pinged) = (pin!(runtime.sleep(PING_EVERY)), false);

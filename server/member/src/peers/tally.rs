@@ -58,7 +58,7 @@ impl PeerTally {
         self.pinged.set(Some(now));
     }
 
-    pub fn ponged(&self, now: Instant) {
+    pub(crate) fn ponged(&self, now: Instant) {
         if let Some(since) = self.pinged.take() {
             self.last_round_trip.set(now.since(since));
             self.round_trips.observe(now.since(since).as_secs_f64());

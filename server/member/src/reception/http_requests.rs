@@ -40,7 +40,7 @@ impl Default for HttpRelay {
 
 impl HttpRelay {
     /// Passes all requests to `handler` from now on.
-    pub fn start<R: Runtime>(&self, runtime: &R, handler: Rc<dyn HttpHandler<R::Stream>>) {
+    pub(crate) fn start<R: Runtime>(&self, runtime: &R, handler: Rc<dyn HttpHandler<R::Stream>>) {
         let Some(mut requests) = self.receiver.take() else { return };
         let own = runtime.clone();
         runtime.spawn(async move {

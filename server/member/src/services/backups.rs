@@ -43,7 +43,7 @@ struct Sending {
 }
 
 impl Backups {
-    pub fn begin(&mut self, caller: Caller, message: &Bytes, context: &mut CallContext) {
+    pub(super) fn begin(&mut self, caller: Caller, message: &Bytes, context: &mut CallContext) {
         let Caller { call: stream, by } = caller;
         if let Err(status) = wire::decode_request::<SnapshotRequest>(message) {
             return context.end(stream, status);
@@ -57,13 +57,13 @@ impl Backups {
     }
 
     /// The client's call for which the internal `call` checks the permission.
-    pub fn owner(&self, call: StreamId) -> Option<StreamId> {
+    pub(super) fn owner(&self, call: StreamId) -> Option<StreamId> {
         self.owners.get(&call).copied()
     }
 
     /// Handles the answer to a permission check, and begins the backup if it is permitted. Answers
     /// to other calls are returned to the caller.
-    pub fn answered(
+    pub(super) fn answered(
         &mut self,
         call: StreamId,
         answered: Answered,
@@ -88,23 +88,23 @@ impl Backups {
     }
 
     /// Whether a call has passed its check, and is being sent.
-    pub fn is_sending(&self, stream: StreamId) -> bool {
+    pub(crate) fn is_sending(&self, stream: StreamId) -> bool {
         self.sending.contains_key(&stream)
     }
 
     /// Whether a piece can be sent without a turn of the driver.
-    pub fn is_ready(&self, calls: &OpenCalls) -> bool {
+    pub(super) fn is_ready(&self, calls: &OpenCalls) -> bool {
         self.sending.iter().any(|(stream, it)| it.backup.is_ready() && !calls.is_full(*stream))
     }
 
     /// The next time at which a piece can be made or sent, even if the driver has no turn.
-    pub fn deadline(&self, calls: &OpenCalls) -> Instant {
+    pub(super) fn deadline(&self, calls: &OpenCalls) -> Instant {
         let with_room = self.sending.iter().filter(|(stream, _)| !calls.is_full(**stream));
         with_room.map(|(_, it)| it.backup.deadline()).min().unwrap_or(Instant::NEVER)
     }
 
     /// Sends this turn's pieces of all backups.
-    pub fn send(&mut self, now: Instant, context: &mut CallContext) {
+    pub(super) fn send(&mut self, now: Instant, context: &mut CallContext) {
         self.sending.retain(|stream, Sending { backup, compacted, moved_at }| {
             if !context.calls.is_full(*stream) {
                 *moved_at = now;
@@ -119,7 +119,7 @@ impl Backups {
         });
     }
 
-    pub fn forget(&mut self, stream: StreamId, context: &mut CallContext) {
+    pub(super) fn forget(&mut self, stream: StreamId, context: &mut CallContext) {
         self.sending.remove(&stream);
         if let Some(check) = self.checks.remove(&stream) {
             self.owners.remove(&check);

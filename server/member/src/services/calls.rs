@@ -73,7 +73,11 @@ pub(super) struct OpenCalls {
 }
 
 impl OpenCalls {
-    pub fn new(streams: Rc<Streams>, slow: SlowOptions, election_timeout: Duration) -> OpenCalls {
+    pub(super) fn new(
+        streams: Rc<Streams>,
+        slow: SlowOptions,
+        election_timeout: Duration,
+    ) -> OpenCalls {
         OpenCalls {
             table: CallTable::default(),
             request_bytes: 0,
@@ -85,7 +89,7 @@ impl OpenCalls {
         }
     }
 
-    pub fn insert(&mut self, stream: StreamId, call: OpenCall) {
+    pub(super) fn insert(&mut self, stream: StreamId, call: OpenCall) {
         self.request_bytes += call.counted_bytes();
         if let Some(replaced) = self.table.insert(stream, call) {
             self.request_bytes -= replaced.counted_bytes();
@@ -93,7 +97,7 @@ impl OpenCalls {
     }
 
     /// Frees the memory that a burst of calls has left in the tables, if that is due.
-    pub fn shrink(&mut self, now: Instant) {
+    pub(super) fn shrink(&mut self, now: Instant) {
         if self.shrinks_at <= now {
             self.shrinks_at = now + SHRINK_PERIOD;
             self.table.shrink_to(self.streams.shrink());
@@ -101,24 +105,26 @@ impl OpenCalls {
     }
 
     /// The bytes of the long transactions and ranges among the open calls.
-    pub fn request_bytes(&self) -> u64 {
+    pub(super) fn request_bytes(&self) -> u64 {
         self.request_bytes
     }
 
-    pub fn get(&self, stream: StreamId) -> Option<&OpenCall> {
+    pub(super) fn get(&self, stream: StreamId) -> Option<&OpenCall> {
         self.table.get(stream)
     }
 
-    pub fn state_mut(&mut self, stream: StreamId) -> Option<&mut CallState> {
+    pub(crate) fn state_mut(&mut self, stream: StreamId) -> Option<&mut CallState> {
         self.table.get_mut(stream).map(|call| &mut call.state)
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (StreamId, &OpenCall)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (StreamId, &OpenCall)> {
         self.table.iter()
     }
 
     /// The watch streams, and whether each is full.
-    pub fn watches_mut(&mut self) -> impl Iterator<Item = (StreamId, &mut WatchStream, bool)> {
+    pub(crate) fn watches_mut(
+        &mut self,
+    ) -> impl Iterator<Item = (StreamId, &mut WatchStream, bool)> {
         self.table.iter_mut().filter_map(|(stream, call)| match &mut call.state {
             CallState::Watch(watch) => Some((stream, watch, self.full.contains(&stream))),
             _ => None,
@@ -126,17 +132,17 @@ impl OpenCalls {
     }
 
     /// The transport's side of the streams, which also counts for metrics.
-    pub fn streams(&self) -> &Streams {
+    pub(super) fn streams(&self) -> &Streams {
         &self.streams
     }
 
     /// Gives a message to the stream's connection (law 1).
-    pub fn send(&mut self, stream: StreamId, message: Payload, last: bool) -> Taken {
+    pub(super) fn send(&mut self, stream: StreamId, message: Payload, last: bool) -> Taken {
         self.reply(stream, Reply::Message { stream, message, last })
     }
 
     /// Gives any reply that has bytes to the stream's connection.
-    pub fn reply(&mut self, stream: StreamId, reply: Reply) -> Taken {
+    pub(super) fn reply(&mut self, stream: StreamId, reply: Reply) -> Taken {
         let taken = self.streams.reply(reply);
         if taken == Taken::Full {
             self.full.insert(stream);
@@ -144,16 +150,16 @@ impl OpenCalls {
         taken
     }
 
-    pub fn send_status(&self, stream: StreamId, status: GrpcStatus) {
+    pub(crate) fn send_status(&self, stream: StreamId, status: GrpcStatus) {
         self.streams.reply(Reply::End { stream, status });
     }
 
-    pub fn is_full(&self, stream: StreamId) -> bool {
+    pub(super) fn is_full(&self, stream: StreamId) -> bool {
         self.full.contains(&stream)
     }
 
     /// How many bytes the stream can take now. 0 means that it is full.
-    pub fn room(&mut self, stream: StreamId) -> usize {
+    pub(super) fn room(&mut self, stream: StreamId) -> usize {
         let room = if self.is_full(stream) { 0 } else { self.streams.room(stream) };
         if room == 0 {
             self.full.insert(stream);
@@ -161,28 +167,28 @@ impl OpenCalls {
         room
     }
 
-    pub fn set_full(&mut self, stream: StreamId) {
+    pub(super) fn set_full(&mut self, stream: StreamId) {
         self.full.insert(stream);
     }
 
     /// Marks a stream as not full, because it has room again or is gone.
-    pub fn set_writable(&mut self, stream: StreamId) {
+    pub(crate) fn set_writable(&mut self, stream: StreamId) {
         self.full.remove(&stream);
     }
 
-    pub fn close(&mut self, stream: StreamId) -> Option<OpenCall> {
+    pub(super) fn close(&mut self, stream: StreamId) -> Option<OpenCall> {
         self.require_leader.remove(stream);
         self.table.remove(stream).inspect(|call| self.request_bytes -= call.counted_bytes())
     }
 
     /// Removes a call that ends without an answer of the edge, and logs it if it was slow.
-    pub fn close_unanswered(&mut self, stream: StreamId) -> Option<OpenCall> {
+    pub(crate) fn close_unanswered(&mut self, stream: StreamId) -> Option<OpenCall> {
         self.close(stream).inspect(|call| self.log_if_slow(stream, call, None))
     }
 
     /// Logs a call that is over if it has taken long (law 2). `answer` includes its encoded size.
     #[inline]
-    pub fn log_if_slow(
+    pub(crate) fn log_if_slow(
         &mut self,
         stream: StreamId,
         call: &OpenCall,

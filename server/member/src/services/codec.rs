@@ -21,16 +21,20 @@ pub(super) struct Codec {
 }
 
 impl Codec {
-    pub fn new(origin: Origin, limits: WireLimits) -> Codec {
+    pub(super) fn new(origin: Origin, limits: WireLimits) -> Codec {
         Codec { origin, limits, chunk: BytesMut::new() }
     }
 
-    pub fn decode_query(&self, method: Method, message: &Bytes) -> Result<Query, GrpcStatus> {
+    pub(super) fn decode_query(
+        &self,
+        method: Method,
+        message: &Bytes,
+    ) -> Result<Query, GrpcStatus> {
         wire::decode_query(method, message, &self.limits)
     }
 
     /// Decodes the request of a multi-step call. Returns the call and its first step.
-    pub fn decode_multi_step(
+    pub(crate) fn decode_multi_step(
         &self,
         method: Method,
         message: &Bytes,
@@ -38,16 +42,16 @@ impl Codec {
         MultiStepCall::begin(method, message, self.origin, &self.limits)
     }
 
-    pub fn encode_answer(&mut self, answer: &Answer) -> Payload {
+    pub(super) fn encode_answer(&mut self, answer: &Answer) -> Payload {
         wire::answer_payload(self.origin, answer, &mut self.chunk)
     }
 
     /// Encodes an answer whose key-value pairs are not all read yet.
-    pub fn encode_long_answer(&self, answer: &Answer) -> Vec<Part> {
+    pub(crate) fn encode_long_answer(&self, answer: &Answer) -> Vec<Part> {
         wire::answer_parts(self.origin, answer)
     }
 
-    pub fn encode_watch(&mut self, term: Term, response: &WatchResponse) -> Payload {
+    pub(crate) fn encode_watch(&mut self, term: Term, response: &WatchResponse) -> Payload {
         wire::watch_payload(self.origin, term, response, &mut self.chunk)
     }
 }

@@ -48,7 +48,7 @@ pub(super) struct CallContext {
 }
 
 impl CallContext {
-    pub fn new(mut edge: Edge, config: ServicesConfig) -> CallContext {
+    pub(super) fn new(mut edge: Edge, config: ServicesConfig) -> CallContext {
         edge.send_in_pieces(|call| !is_internal(call));
         CallContext {
             edge,
@@ -65,46 +65,46 @@ impl CallContext {
         }
     }
 
-    pub fn now(&self) -> Instant {
+    pub(super) fn now(&self) -> Instant {
         (self.clock)()
     }
 
-    pub fn arrival_time(&mut self) -> Instant {
+    pub(super) fn arrival_time(&mut self) -> Instant {
         *self.batch_time.get_or_insert_with(|| (self.clock)())
     }
 
     /// Ends a batch of messages, and lets the driver take its requests.
-    pub fn end_batch(&mut self) {
+    pub(crate) fn end_batch(&mut self) {
         self.batch_time = None;
         self.wake();
     }
 
-    pub fn wake(&self) {
+    pub(super) fn wake(&self) {
         (self.wake)();
     }
 
     /// Adds a call of the current batch to the open calls.
-    pub fn open(&mut self, stream: StreamId, method: Method, state: CallState) {
+    pub(super) fn open(&mut self, stream: StreamId, method: Method, state: CallState) {
         let arrived_at = self.arrival_time();
         self.calls.insert(stream, OpenCall { method, arrived_at, state });
     }
 
     /// Whether there is memory for one more request. This check is needed because the edge limits
     /// only the number of reads. Writes get twice the limit, so that reads cannot starve them.
-    pub fn has_memory_for(&self, method: Method, bytes: usize, only_reads: bool) -> bool {
+    pub(crate) fn has_memory_for(&self, method: Method, bytes: usize, only_reads: bool) -> bool {
         let most = self.edge.request_bytes_max() * if only_reads { 1 } else { 2 };
         counted_bytes(method, bytes) == 0 || self.calls.request_bytes() < most
     }
 
     /// Passes a client's query of the current batch to the edge.
-    pub fn ask(&mut self, asked: CallQuery, message_bytes: usize) {
+    pub(super) fn ask(&mut self, asked: CallQuery, message_bytes: usize) {
         let now = self.arrival_time();
         let connection = self.calls.streams().connection(asked.call);
         self.edge.take_query(now, asked, Arrival { connection, message_bytes }, &mut self.inbox);
     }
 
     /// Passes a query to the edge as a new internal call, and returns that call.
-    pub fn ask_internal(&mut self, by: Credential, query: Query) -> StreamId {
+    pub(crate) fn ask_internal(&mut self, by: Credential, query: Query) -> StreamId {
         let call = self.new_internal_id();
         self.submit(|edge, now, inbox| {
             edge.take_query(now, CallQuery { call, query, by }, Arrival::default(), inbox)
@@ -113,33 +113,41 @@ impl CallContext {
     }
 
     /// As [`CallContext::ask_internal`], for a write that must not wait ([`Edge::clean_up`]).
-    pub fn clean_up(&mut self, by: Credential, query: Query) -> StreamId {
+    pub(crate) fn clean_up(&mut self, by: Credential, query: Query) -> StreamId {
         let call = self.new_internal_id();
         self.submit(|edge, now, inbox| edge.clean_up(now, CallQuery { call, query, by }, inbox));
         call
     }
 
     /// Lets the edge make a request that is not part of a batch, and wakes the driver for it.
-    pub fn submit(&mut self, request: impl FnOnce(&mut Edge, Instant, &mut Vec<DriverInput>)) {
+    pub(super) fn submit(
+        &mut self,
+        request: impl FnOnce(&mut Edge, Instant, &mut Vec<DriverInput>),
+    ) {
         let now = self.now();
         request(&mut self.edge, now, &mut self.inbox);
         self.wake();
     }
 
     /// A new id for an internal call or watch stream (law 2).
-    pub fn new_internal_id(&mut self) -> StreamId {
+    pub(crate) fn new_internal_id(&mut self) -> StreamId {
         self.last_internal += 1;
         StreamId(self.last_internal)
     }
 
-    pub fn collect(&mut self, inbox: &mut Vec<DriverInput>) {
+    pub(super) fn collect(&mut self, inbox: &mut Vec<DriverInput>) {
         self.edge.flush(self.now(), &mut self.inbox);
         inbox.append(&mut self.inbox);
     }
 
     /// Sends a message. If the client is gone, forgets the call. A service that keeps state of its
     /// own for the call must then drop that state.
-    pub fn send(&mut self, stream: StreamId, message: impl Into<Payload>, last: bool) -> Taken {
+    pub(super) fn send(
+        &mut self,
+        stream: StreamId,
+        message: impl Into<Payload>,
+        last: bool,
+    ) -> Taken {
         let taken = self.calls.send(stream, message.into(), last);
         if taken == Taken::Gone {
             self.forget(stream);
@@ -148,13 +156,13 @@ impl CallContext {
     }
 
     /// Ends a call at once. If a long message is partly sent, the stream is reset.
-    pub fn break_off(&mut self, stream: StreamId, status: GrpcStatus) {
+    pub(super) fn break_off(&mut self, stream: StreamId, status: GrpcStatus) {
         self.forget(stream);
         self.calls.send_status(stream, status);
     }
 
     /// Removes a call that gets no further message, also from the edge (law 3).
-    pub fn forget(&mut self, stream: StreamId) {
+    pub(super) fn forget(&mut self, stream: StreamId) {
         self.calls.set_writable(stream);
         if self.long.forget(stream) {
             self.edge.cancel(stream);

@@ -32,7 +32,7 @@ pub fn may_answer(query: &Query) -> bool {
 
 /// Whether a learner accepts a request that is not validated yet. A message that cannot be decoded
 /// passes here and is refused later.
-pub fn may_check(method: Method, message: &Bytes) -> bool {
+pub(crate) fn may_check(method: Method, message: &Bytes) -> bool {
     match method {
         Method::Range => {
             let range = wire::decode_request::<RangeRequest>(message);

@@ -46,7 +46,7 @@ pub(super) struct LoadRecorder {
 }
 
 impl LoadRecorder {
-    pub fn new(seed: u64, slow: SlowOptions) -> LoadRecorder {
+    pub(super) fn new(seed: u64, slow: SlowOptions) -> LoadRecorder {
         LoadRecorder {
             requests: Sampler::new(seed),
             answers: Sampler::new(!seed),
@@ -60,7 +60,7 @@ impl LoadRecorder {
 impl CallContext {
     /// Counts a request of this size, if it is a sample.
     #[inline]
-    pub fn count_request(
+    pub(crate) fn count_request(
         &mut self,
         caller: (StreamId, &Credential),
         method: Method,
@@ -102,7 +102,7 @@ impl CallContext {
     }
 
     /// Counts a message to a client, if it is a sample.
-    pub fn count_sent(
+    pub(crate) fn count_sent(
         &mut self,
         (stream, by): (StreamId, &Credential),
         subject: &Subject,
@@ -115,7 +115,7 @@ impl CallContext {
 
     /// Records a response that brings a watch stream to a revision.
     #[inline]
-    pub fn record_events(
+    pub(crate) fn record_events(
         &mut self,
         stream: StreamId,
         response: &WatchResponse,
@@ -139,7 +139,7 @@ impl CallContext {
 
     /// Records the end of a unary call. See [`SlowCall::outcome`].
     #[inline]
-    pub fn record_end(
+    pub(crate) fn record_end(
         &mut self,
         stream: StreamId,
         call: &OpenCall,
@@ -202,7 +202,7 @@ impl CallContext {
     }
 
     /// Ends the period, and returns its load without the delays.
-    pub fn take_load(&mut self) -> EdgeLoad {
+    pub(super) fn take_load(&mut self) -> EdgeLoad {
         self.load.requests.begin_period();
         self.load.answers.begin_period();
         EdgeLoad { watches: self.watch_positions(), ..std::mem::take(&mut self.load.period) }

@@ -141,12 +141,12 @@ impl Item {
 }
 
 impl LongMessages {
-    pub fn has(&self, stream: StreamId) -> bool {
+    pub(super) fn has(&self, stream: StreamId) -> bool {
         self.streams.contains_key(&stream)
     }
 
     /// The next time at which long messages have work, even if the driver has no turn.
-    pub fn deadline(&self) -> Instant {
+    pub(super) fn deadline(&self) -> Instant {
         match self.streams.is_empty() {
             true => Instant::NEVER,
             false if self.lanes.iter().any(Lane::is_ready) => Instant(0),
@@ -155,7 +155,7 @@ impl LongMessages {
     }
 
     /// Continues a stream that has room again.
-    pub fn resume(&mut self, stream: StreamId) {
+    pub(super) fn resume(&mut self, stream: StreamId) {
         let outflow = self.streams.get_mut(&stream);
         if let Some(outflow) = outflow.filter(|it| matches!(it.state, State::WaitsForRoom(_))) {
             outflow.state = State::WaitsForTurn;
@@ -164,7 +164,7 @@ impl LongMessages {
     }
 
     /// Drops the messages of a call that has ended. Returns whether the edge is reading a piece for it.
-    pub fn forget(&mut self, stream: StreamId) -> bool {
+    pub(super) fn forget(&mut self, stream: StreamId) -> bool {
         let is_reading = self.end_read(stream);
         self.streams.remove(&stream);
         is_reading
@@ -190,7 +190,7 @@ impl LongMessages {
 
 impl CallContext {
     /// Begins to send an answer, whose unread parts are in `view`. `revision` is that of its header.
-    pub fn send_long_answer(
+    pub(crate) fn send_long_answer(
         &mut self,
         stream: StreamId,
         parts: Vec<Part>,
@@ -207,7 +207,7 @@ impl CallContext {
     }
 
     /// Begins to send a watch response with these events. Call it right after the poll.
-    pub fn send_long_events(
+    pub(crate) fn send_long_events(
         &mut self,
         stream: StreamId,
         unread: Unread,
@@ -221,7 +221,12 @@ impl CallContext {
     }
 
     /// Sends a whole message of a watch stream, after its long ones (law 1).
-    pub fn send_in_order(&mut self, stream: StreamId, mut message: Payload, of: &WatchResponse) {
+    pub(crate) fn send_in_order(
+        &mut self,
+        stream: StreamId,
+        mut message: Payload,
+        of: &WatchResponse,
+    ) {
         match self.long.streams.get_mut(&stream) {
             Some(outflow) => {
                 message.detach();
@@ -235,7 +240,7 @@ impl CallContext {
     }
 
     /// Tells the connection how much memory a stream's watchers and queued messages hold (law 5).
-    pub fn count_held(&self, stream: StreamId) {
+    pub(crate) fn count_held(&self, stream: StreamId) {
         let waiting = self.long.streams.get(&stream).map_or(0, Outflow::held_bytes);
         let watchers = self.edge.watch_bytes(WatchStreamId(stream.0));
         self.calls.streams().set_held(stream, waiting + watchers);
@@ -243,7 +248,7 @@ impl CallContext {
 
     /// Handles a failed read for a stream. If the read met damage in a revision of which nothing
     /// was sent yet, only that watcher is cancelled.
-    pub fn fail_piece(&mut self, stream: StreamId, rejection: Rejection) {
+    pub(crate) fn fail_piece(&mut self, stream: StreamId, rejection: Rejection) {
         let outflow =
             self.long.streams.get_mut(&stream).filter(|_| rejection == Rejection::Corrupt);
         let Some((watcher, outflow)) = outflow.and_then(|it| Some((it.unmeasured()?, it))) else {
@@ -260,7 +265,7 @@ impl CallContext {
     }
 
     /// Ends a call early. A partly sent message is completed before the status (law 4).
-    pub fn end(&mut self, stream: StreamId, status: GrpcStatus) {
+    pub(super) fn end(&mut self, stream: StreamId, status: GrpcStatus) {
         if self.long.streams.get(&stream).is_none_or(|outflow| outflow.rest == 0) {
             return self.break_off(stream, status);
         }
@@ -277,7 +282,7 @@ impl CallContext {
     }
 
     /// Sends the pieces that were read, and begins further ones.
-    pub fn continue_long_messages(&mut self, now: Instant) {
+    pub(crate) fn continue_long_messages(&mut self, now: Instant) {
         for (stream, piece) in self.edge.take_pieces() {
             self.take_piece(stream, piece);
         }

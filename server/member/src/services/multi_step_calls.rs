@@ -49,7 +49,7 @@ struct Running {
 }
 
 impl MultiStepCalls {
-    pub fn begin(
+    pub(super) fn begin(
         &mut self,
         caller: Caller,
         method: Method,
@@ -72,21 +72,26 @@ impl MultiStepCalls {
     }
 
     /// The client's call that an internal call belongs to.
-    pub fn owner(&self, call: StreamId) -> Option<StreamId> {
+    pub(super) fn owner(&self, call: StreamId) -> Option<StreamId> {
         self.query_owners.get(&call).copied()
     }
 
     /// The client's call that an internal watch belongs to.
-    pub fn owner_of_watch(&self, watch: StreamId) -> Option<StreamId> {
+    pub(crate) fn owner_of_watch(&self, watch: StreamId) -> Option<StreamId> {
         self.watch_owners.get(&watch).copied()
     }
 
-    pub fn credential(&self, stream: StreamId) -> Option<&Credential> {
+    pub(super) fn credential(&self, stream: StreamId) -> Option<&Credential> {
         self.running.get(&stream).map(|running| &running.by)
     }
 
     /// Takes the answer to an internal call. It is dropped if its multi-step call has ended.
-    pub fn answered(&mut self, call: StreamId, answered: Answered, context: &mut CallContext) {
+    pub(super) fn answered(
+        &mut self,
+        call: StreamId,
+        answered: Answered,
+        context: &mut CallContext,
+    ) {
         let Some(stream) = self.query_owners.remove(&call) else { return };
         let Some(running) = self.running.get_mut(&stream) else { return };
         running.query = None;
@@ -96,7 +101,7 @@ impl MultiStepCalls {
 
     /// Polls an internal watch. If the client's stream is full, the watch is polled again once
     /// there is room.
-    pub fn poll_watch(&mut self, watch: StreamId, context: &mut CallContext) {
+    pub(crate) fn poll_watch(&mut self, watch: StreamId, context: &mut CallContext) {
         let Some(&stream) = self.watch_owners.get(&watch) else { return };
         if context.calls.is_full(stream) {
             return;
@@ -122,7 +127,7 @@ impl MultiStepCalls {
         self.responses = responses;
     }
 
-    pub fn resume(&mut self, stream: StreamId, context: &mut CallContext) {
+    pub(super) fn resume(&mut self, stream: StreamId, context: &mut CallContext) {
         let Some(running) = self.running.get_mut(&stream) else { return };
         if let Some(watch) = running.watch {
             context.edge.resume_watch(WatchStreamId(watch.0));
@@ -135,7 +140,7 @@ impl MultiStepCalls {
 
     /// Drops the state of a call that has ended early, and cleans up after it: a Lock, for example,
     /// deletes its key.
-    pub fn abandon(&mut self, stream: StreamId, context: &mut CallContext) {
+    pub(super) fn abandon(&mut self, stream: StreamId, context: &mut CallContext) {
         if let Some(Running { call, by, .. }) = self.remove(stream, context)
             && let Some(query) = call.abandoned()
         {

@@ -17,21 +17,21 @@ pub(super) struct OwnCalls {
 }
 
 impl OwnCalls {
-    pub fn expect_answer(&mut self, call: StreamId) -> Receiver<Answered> {
+    pub(crate) fn expect_answer(&mut self, call: StreamId) -> Receiver<Answered> {
         let (sender, receiver) = channel();
         self.waiting.insert(call, sender);
         receiver
     }
 
     /// Sends an answer to the task that waits for it. Returns the answer if no task does.
-    pub fn answered(&mut self, call: StreamId, answered: Answered) -> Option<Answered> {
+    pub(super) fn answered(&mut self, call: StreamId, answered: Answered) -> Option<Answered> {
         let Some(sender) = self.waiting.remove(&call) else { return Some(answered) };
         drop(sender.send(answered));
         None
     }
 
     /// Begins the initial comparison of hashes, and returns the channel for its result.
-    pub fn begin_initial_check(&mut self, edge: &mut Edge) -> Receiver<Result<(), String>> {
+    pub(crate) fn begin_initial_check(&mut self, edge: &mut Edge) -> Receiver<Result<(), String>> {
         let (sender, receiver) = channel();
         self.initial_check = Some(sender);
         edge.check_initially();
@@ -39,7 +39,7 @@ impl OwnCalls {
     }
 
     /// Passes on the result of the initial comparison if the edge has it.
-    pub fn poll_initial_check(&mut self, edge: &mut Edge) {
+    pub(crate) fn poll_initial_check(&mut self, edge: &mut Edge) {
         if let Some(result) = edge.take_conclusion()
             && let Some(sender) = self.initial_check.take()
         {

@@ -23,23 +23,23 @@ pub(super) struct RequireLeader {
 }
 
 impl RequireLeader {
-    pub fn new(election_timeout: Duration) -> RequireLeader {
+    pub(super) fn new(election_timeout: Duration) -> RequireLeader {
         RequireLeader { streams: BTreeSet::new(), ends_at: None, election_timeout }
     }
 
     /// Adds an open call whose client requires a leader, unless its method ignores that.
-    pub fn insert(&mut self, stream: StreamId, method: Method) {
+    pub(super) fn insert(&mut self, stream: StreamId, method: Method) {
         if final_status(method).is_some() {
             self.streams.insert(stream);
         }
     }
 
-    pub fn remove(&mut self, stream: StreamId) {
+    pub(super) fn remove(&mut self, stream: StreamId) {
         self.streams.remove(&stream);
     }
 
     /// Takes out the streams that must end now. Call it after each turn.
-    pub fn take_expired(&mut self, now: Instant, has_leader: bool) -> BTreeSet<StreamId> {
+    pub(crate) fn take_expired(&mut self, now: Instant, has_leader: bool) -> BTreeSet<StreamId> {
         if has_leader {
             self.ends_at = None;
             return BTreeSet::new();
@@ -49,7 +49,7 @@ impl RequireLeader {
         if now < ends_at { BTreeSet::new() } else { std::mem::take(&mut self.streams) }
     }
 
-    pub fn deadline(&self) -> Instant {
+    pub(super) fn deadline(&self) -> Instant {
         self.ends_at.filter(|_| !self.streams.is_empty()).unwrap_or(Instant::NEVER)
     }
 }

@@ -63,7 +63,7 @@ fn is_refused(stream: StreamId, request: &WatchRequest, context: &CallContext) -
 }
 
 impl WatchStreams {
-    pub fn request(&mut self, stream: StreamId, message: &Bytes, context: &mut CallContext) {
+    pub(super) fn request(&mut self, stream: StreamId, message: &Bytes, context: &mut CallContext) {
         let (now, id) = (context.arrival_time(), WatchStreamId(stream.0));
         let Some(CallState::Watch(watch)) = context.calls.state_mut(stream) else {
             return;
@@ -90,7 +90,7 @@ impl WatchStreams {
     }
 
     /// Sends the next responses of a stream, of about `bytes` at most.
-    pub fn poll(&mut self, stream: StreamId, bytes: usize, context: &mut CallContext) {
+    pub(super) fn poll(&mut self, stream: StreamId, bytes: usize, context: &mut CallContext) {
         let term = context.edge.status().term;
         if context
             .edge
@@ -133,7 +133,7 @@ impl WatchStreams {
     }
 
     /// Frees the last response, after all streams of a turn were polled.
-    pub fn end_turn(&mut self) {
+    pub(super) fn end_turn(&mut self) {
         self.last_sent = None;
     }
 }

@@ -184,17 +184,17 @@ pub(crate) struct Sampler {
 }
 
 impl Sampler {
-    pub fn new(seed: u64) -> Sampler {
+    pub(crate) fn new(seed: u64) -> Sampler {
         Sampler { rng: Rng::new(seed), seen: 0, distance: 1, left: 1 }
     }
 
-    pub fn begin_period(&mut self) {
+    pub(crate) fn begin_period(&mut self) {
         (self.seen, self.distance, self.left) = (0, 1, 1);
     }
 
     /// How many messages this one stands for, if it is sampled. `bytes` is its size.
     #[inline]
-    pub fn weight(&mut self, bytes: usize) -> Option<u64> {
+    pub(crate) fn weight(&mut self, bytes: usize) -> Option<u64> {
         if bytes >= LARGE_BYTES {
             return Some(1);
         }

@@ -42,20 +42,6 @@ pub struct PrefixUsage {
 }
 
 impl PrefixUsage {
-    /// An empty table. The seed is ignored, because the table does no sampling itself.
-    pub fn new(_seed: u64) -> PrefixUsage {
-        PrefixUsage::default()
-    }
-
-    /// Always true, because [`PrefixUsage::add`] counts one request.
-    pub fn is_sample(&mut self) -> bool {
-        true
-    }
-
-    pub fn add(&mut self, query: &Query, user: &[u8]) {
-        self.add_sample(query, user, 1);
-    }
-
     /// Counts a query that stands for `weight` requests.
     pub(crate) fn add_sample(&mut self, query: &Query, user: &[u8], weight: u64) {
         let Some((key, written)) = touched(query) else { return };
@@ -194,7 +180,7 @@ mod tests {
     /// A frequent user stays in the table among many rare ones, with about the right count.
     #[test]
     fn a_user_who_writes_much_stays_in_a_full_table() {
-        let (mut usage, mut rng) = (PrefixUsage::new(5), Rng::new(6));
+        let (mut usage, mut rng) = (PrefixUsage::default(), Rng::new(6));
         let (mut busy, mut read) = (0, 0);
         for _ in 0..400_000 {
             let query = match rng.below(10) {
@@ -224,8 +210,8 @@ mod tests {
 
     #[test]
     fn names_of_users_and_keys_are_escaped_in_labels() {
-        let mut usage = PrefixUsage::new(1);
-        usage.add(&put("/a\"\n/b\\/c"), b"eve\"} 7\n");
+        let mut usage = PrefixUsage::default();
+        usage.add_sample(&put("/a\"\n/b\\/c"), b"eve\"} 7\n", 1);
         let mut text = String::new();
         render(&mut Exposition::new(&mut text), &[usage.clone(), usage]);
         let line =

@@ -141,7 +141,7 @@ impl Services for Traced {
 pub const RATE_MAX: u32 = 1_000_000;
 
 /// Maximum number of spans that wait for the collector.
-pub const WAITING_MAX: usize = 8192;
+pub(crate) const WAITING_MAX: usize = 8192;
 
 /// Takes the spans of calls that have ended.
 #[derive(Clone, Debug)]

@@ -20,11 +20,11 @@ pub(super) struct Calls {
 }
 
 impl Calls {
-    pub fn new(process: usize, member: usize) -> Calls {
+    pub(super) fn new(process: usize, member: usize) -> Calls {
         Calls { process, member, open: BTreeMap::new() }
     }
 
-    pub fn see(&mut self, from: Side, CallPart { stream, method, content }: CallPart) {
+    pub(super) fn see(&mut self, from: Side, CallPart { stream, method, content }: CallPart) {
         match content {
             Content::Data(messages) => {
                 messages.iter().for_each(|message| self.message(from, stream, method, message));
@@ -78,7 +78,7 @@ impl Calls {
         }
     }
 
-    pub fn close(mut self) {
+    pub(super) fn close(mut self) {
         while let Some(stream) = self.open.keys().next().copied() {
             self.end(stream, Outcome::Unknown, "the connection has ended");
         }

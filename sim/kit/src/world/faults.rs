@@ -36,7 +36,7 @@ pub(crate) async fn record_traps(process: usize) {
 }
 
 impl Fault {
-    pub async fn inject(self) {
+    pub(crate) async fn inject(self) {
         let Fault { kind, process, member, lasts, cuts_power } = self;
         let (time, down) = (self.time(), if cuts_power { "without power" } else { "down" });
         match kind {

@@ -49,7 +49,7 @@ pub(super) struct HostState {
 }
 
 impl HostState {
-    pub fn new(mut rng: Rng) -> HostState {
+    pub(super) fn new(mut rng: Rng) -> HostState {
         let (disk, tasks) = (empty_disk(&mut rng), Vec::new());
         HostState {
             rng,

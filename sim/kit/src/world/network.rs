@@ -56,7 +56,7 @@ pub(crate) struct Stream {
 }
 
 impl Network {
-    pub fn new(rng: Rng) -> Network {
+    pub(super) fn new(rng: Rng) -> Network {
         Network {
             rng: RefCell::new(rng),
             listeners: RefCell::default(),
@@ -64,13 +64,13 @@ impl Network {
         }
     }
 
-    pub fn listen(&self, address: SocketAddr) -> Listener {
+    pub(super) fn listen(&self, address: SocketAddr) -> Listener {
         let (queue, listener) = unbounded_channel();
         self.listeners.borrow_mut().insert(address, queue);
         listener
     }
 
-    pub async fn dial(&self, own: IpAddr, remote: SocketAddr) -> io::Result<Stream> {
+    pub(super) async fn dial(&self, own: IpAddr, remote: SocketAddr) -> io::Result<Stream> {
         let (near, far) = (self.machine(own), self.machine(remote.ip()));
         let is_peer = remote.port() == PEER_PORT;
         let reached = far.reaches(is_peer.then_some(&near));
@@ -93,15 +93,15 @@ impl Network {
             .ok_or(ErrorKind::ConnectionRefused.into())
     }
 
-    pub fn cut_power(&self, machine: IpAddr, lasts: Duration) {
+    pub(super) fn cut_power(&self, machine: IpAddr, lasts: Duration) {
         self.machine(machine).powered_from.update(|from| from.max(after(lasts)));
     }
 
-    pub fn isolate(&self, machine: IpAddr, lasts: Duration) {
+    pub(super) fn isolate(&self, machine: IpAddr, lasts: Duration) {
         self.machine(machine).linked_from.update(|from| from.max(after(lasts)));
     }
 
-    pub fn is_isolated(&self, machine: IpAddr) -> bool {
+    pub(super) fn is_isolated(&self, machine: IpAddr) -> bool {
         self.machine(machine).linked_from.get() > Instant::now()
     }
 

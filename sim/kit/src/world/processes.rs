@@ -38,7 +38,7 @@ pub(crate) struct Owner {
 }
 
 impl ProcessState {
-    pub fn new() -> ProcessState {
+    pub(crate) fn new() -> ProcessState {
         ProcessState {
             relay: Relay::default(),
             programs: RefCell::default(),
@@ -49,16 +49,16 @@ impl ProcessState {
         }
     }
 
-    pub fn has_had_program(&self) -> bool {
+    pub(crate) fn has_had_program(&self) -> bool {
         !self.programs.borrow().is_empty()
     }
 
-    pub fn has_program(&self) -> bool {
+    pub(crate) fn has_program(&self) -> bool {
         self.programs.borrow().iter().any(|program| !program.is_finished())
     }
 
     /// Ends the programs, which start again after this time.
-    pub async fn crash(&self, lasts: Duration) {
+    pub(crate) async fn crash(&self, lasts: Duration) {
         self.crashes.update(|crashes| crashes + 1);
         self.down_until.update(|until| until.max(after(lasts)));
         self.crashed.notify_waiters();
@@ -66,13 +66,16 @@ impl ProcessState {
     }
 
     /// Waits until a task of this process has reached its next `await`.
-    pub async fn next_await(&self) {
+    pub(crate) async fn next_await(&self) {
         self.polled.notified().await;
     }
 }
 
 impl Owner {
-    pub fn spawn<T: 'static>(self, task: impl Future<Output = T> + 'static) -> JoinHandle<T> {
+    pub(crate) fn spawn<T: 'static>(
+        self,
+        task: impl Future<Output = T> + 'static,
+    ) -> JoinHandle<T> {
         spawn_local(async move {
             let Some(done) = self.poll(task).await else { return pending().await };
             done
@@ -80,7 +83,7 @@ impl Owner {
     }
 
     /// Runs a program until it ends, and starts it again after each crash.
-    pub fn run<F: Future + 'static>(
+    pub(crate) fn run<F: Future + 'static>(
         self,
         mut start: impl FnMut(Owner) -> F + 'static,
     ) -> JoinHandle<F::Output> {
@@ -115,7 +118,7 @@ impl Owner {
         self.until_crash(state.relay.between_pauses(work)).await
     }
 
-    pub async fn until_crash<T>(self, work: impl Future<Output = T>) -> Option<T> {
+    pub(crate) async fn until_crash<T>(self, work: impl Future<Output = T>) -> Option<T> {
         let state = world().process(self.process);
         let crash = async {
             while self.life.is_none_or(|life| life == state.crashes.get()) {

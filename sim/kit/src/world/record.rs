@@ -31,7 +31,7 @@ pub(crate) struct Record {
 }
 
 impl Record {
-    pub fn new(began: Instant) -> Record {
+    pub(crate) fn new(began: Instant) -> Record {
         let member = |index| Member { name: format!("m{index}"), roles: Vec::new() };
         Record {
             began,
@@ -47,12 +47,12 @@ impl Record {
         }
     }
 
-    pub fn hash(&self) -> u32 {
+    pub(crate) fn hash(&self) -> u32 {
         self.hash.clone().finalize()
     }
 
     /// Adds bytes to the run's hash, for data that the trace's lines do not show in full.
-    pub fn absorb(&mut self, bytes: &[u8]) {
+    pub(crate) fn absorb(&mut self, bytes: &[u8]) {
         self.hash.update(bytes);
     }
 
@@ -68,7 +68,13 @@ impl Record {
     }
 
     /// Adds an operation, and returns its number.
-    pub fn add(&mut self, client: String, member: String, outcome: Outcome, text: String) -> usize {
+    pub(crate) fn add(
+        &mut self,
+        client: String,
+        member: String,
+        outcome: Outcome,
+        text: String,
+    ) -> usize {
         let begin = self.line(&format!("{client} {member} {text}"));
         if self.operations.len() == KEPT_MAX {
             self.operations.pop_front();
@@ -79,7 +85,7 @@ impl Record {
         self.forgotten_operations + self.operations.len() - 1
     }
 
-    pub fn answer(&mut self, number: usize, outcome: Outcome, text: &str) {
+    pub(crate) fn answer(&mut self, number: usize, outcome: Outcome, text: &str) {
         let Some(at) = number.checked_sub(self.forgotten_operations) else { return };
         let Operation { client, member, text: request, .. } = &self.operations[at];
         let text = format!("{} → {text}", String::from_utf8_lossy(request));
@@ -88,11 +94,11 @@ impl Record {
         (operation.end, operation.outcome, operation.text) = (end, outcome, text.into_bytes());
     }
 
-    pub fn note(&mut self, text: String) {
+    pub(crate) fn note(&mut self, text: String) {
         self.add("note".to_owned(), String::new(), Outcome::Ok, text);
     }
 
-    pub fn fault(&mut self, kind: &str, lasts: Duration, text: String) {
+    pub(crate) fn fault(&mut self, kind: &str, lasts: Duration, text: String) {
         let begin = self.line(&text);
         if self.faults.len() < KEPT_MAX {
             let end = begin.saturating_add(lasts);
@@ -101,7 +107,7 @@ impl Record {
     }
 
     /// Notes the new status of a member; `None` if it is down.
-    pub fn role(&mut self, member: usize, status: Option<&Status>) {
+    pub(crate) fn role(&mut self, member: usize, status: Option<&Status>) {
         let role = status.map_or(Role::Down, |status| match status.role {
             status::Role::Leader => Role::Leader,
             status::Role::Follower => Role::Follower,
@@ -112,13 +118,13 @@ impl Record {
         self.members[member].observe(now, role, status.map(|status| status.term.0));
     }
 
-    pub fn freeze(&mut self, member: usize) {
+    pub(crate) fn freeze(&mut self, member: usize) {
         let now = self.line(&format!("m{member} is frozen"));
         self.members[member].observe(now, Role::Paused, None);
     }
 
     /// Ends the record. What happens afterwards is not compared.
-    pub fn finish(&mut self, outcome: &str) -> Record {
+    pub(crate) fn finish(&mut self, outcome: &str) -> Record {
         let now = self.line(outcome);
         self.members
             .iter_mut()

@@ -11,7 +11,7 @@ mod examples {
     mod lock;
     mod renewal;
     mod retry;
-    pub mod silent_watch;
+    pub(crate) mod silent_watch;
     mod stale_read;
     mod timeout;
     mod watch;

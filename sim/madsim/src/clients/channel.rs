@@ -57,7 +57,7 @@ impl Drop for Channel {
 
 impl Channel {
     /// Connects to a host. `None` if that fails or takes too long.
-    pub async fn open(world: &World, host: usize) -> Option<Channel> {
+    pub(crate) async fn open(world: &World, host: usize) -> Option<Channel> {
         timeout(CONNECT, Channel::connect(world, host)).await.ok()?
     }
 
@@ -100,13 +100,13 @@ impl Channel {
 
 impl CallStream {
     /// Sends a message. `is_last` ends the client's side of the stream.
-    pub fn send(&mut self, message: &[u8], is_last: bool) {
+    pub(super) fn send(&mut self, message: &[u8], is_last: bool) {
         // If the stream has ended, the next read says so.
         drop(self.sender.send_data(framed(message).into(), is_last));
     }
 
     /// The next message, or how the call has ended.
-    pub async fn next(&mut self) -> Result<Bytes, End> {
+    pub(super) async fn next(&mut self) -> Result<Bytes, End> {
         loop {
             if let Some(message) = take_message(&mut self.unread).expect("messages are well formed")
             {

@@ -87,7 +87,7 @@ pub(crate) enum Kind {
 
 impl Kind {
     /// The label of such faults in the HTML report.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Kind::Crash { .. } => "crash",
             Kind::PowerCut => "power cut",

@@ -31,7 +31,7 @@ pub(super) enum Source {
 
 impl Backup {
     /// Fills the empty disk of a host. `bump` is the value of `--bump-revision`.
-    pub fn restore(
+    pub(super) fn restore(
         &self,
         world: &World,
         host: usize,

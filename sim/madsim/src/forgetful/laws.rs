@@ -48,28 +48,33 @@ pub(super) struct Ledger {
 
 impl Ledger {
     /// Begins a side in the era of `like`, or else in a new era.
-    pub fn begin_side(&mut self, like: Option<Side>, owed: Keys) -> Side {
+    pub(crate) fn begin_side(&mut self, like: Option<Side>, owed: Keys) -> Side {
         let number = self.sides.len();
         self.sides.push((like.map_or(Era(number), |like| self.sides[like.0].0), owed));
         Side(number)
     }
 
-    pub fn owed(&self, side: Side) -> Keys {
+    pub(super) fn owed(&self, side: Side) -> Keys {
         self.sides[side.0].1.clone()
     }
 
-    pub fn new_key(&mut self, side: Side) -> Key {
+    pub(super) fn new_key(&mut self, side: Side) -> Key {
         self.eras.push(self.sides[side.0].0);
         self.eras.len() - 1
     }
 
-    pub fn acknowledged(&mut self, side: Side, key: Key, at: Revision) -> Result<(), Breach> {
+    pub(super) fn acknowledged(
+        &mut self,
+        side: Side,
+        key: Key,
+        at: Revision,
+    ) -> Result<(), Breach> {
         self.sides[side.0].1.insert(key);
         self.see(at, key)
     }
 
     /// Checks a read of all keys at revision `at`. `found` has the revision of each key.
-    pub fn check_revisions(
+    pub(crate) fn check_revisions(
         &mut self,
         at: Revision,
         found: &BTreeMap<Revision, Key>,
@@ -79,7 +84,7 @@ impl Ledger {
     }
 
     /// Checks a linearizable read. `owed` is what its side owed when it was sent.
-    pub fn check_keys(&mut self, owed: &Keys, found: &Keys) -> Result<(), Breach> {
+    pub(super) fn check_keys(&mut self, owed: &Keys, found: &Keys) -> Result<(), Breach> {
         *self.compared.entry(NO_SILENT_LOSS).or_default() += owed.len() as u64;
         let lacking = Vec::from_iter(owed.difference(found));
         let Some(first) = lacking.first() else { return Ok(()) };

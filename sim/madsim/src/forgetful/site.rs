@@ -75,41 +75,41 @@ pub(super) struct Unit {
 }
 
 impl Site {
-    pub fn new(rng: Rng, only: Option<&'static str>) -> Site {
+    pub(super) fn new(rng: Rng, only: Option<&'static str>) -> Site {
         let (ledger, doing, units, buckets) = Default::default();
         Site { ledger, doing, only, units, buckets, rng }
     }
 
-    pub fn enter(self) -> Rc<Site> {
+    pub(super) fn enter(self) -> Rc<Site> {
         SITE.with(|site| site.get_or_init(|| Rc::new(self)).clone())
     }
 
-    pub fn unit(&self, host: usize) -> RefMut<'_, Unit> {
+    pub(super) fn unit(&self, host: usize) -> RefMut<'_, Unit> {
         self.units[host].borrow_mut()
     }
 
-    pub fn bucket(&self, cluster: ClusterId) -> Bucket {
+    pub(super) fn bucket(&self, cluster: ClusterId) -> Bucket {
         let epoch = || Time(wall_clock().0 - truth().0 / 1_000_000);
         let new = || Bucket::new(self.rng.fork(cluster.0), epoch());
         self.buckets.borrow_mut().entry(cluster).or_insert_with(new).clone()
     }
 
     /// The keys in the archive of a cluster.
-    pub fn archived(&self, cluster: ClusterId) -> Keys {
+    pub(super) fn archived(&self, cluster: ClusterId) -> Keys {
         self.bucket(cluster).contents().iter().flat_map(|object| keys_in(object)).collect()
     }
 }
 
 impl Unit {
     /// Adds the flag that the last refusal names. Returns whether it names one.
-    pub fn accept_loss(&mut self) -> bool {
+    pub(crate) fn accept_loss(&mut self) -> bool {
         let named =
             self.end.as_ref().and_then(|end| end.cause.rsplit_once(ACCEPT_LOSS)?.1.parse().ok());
         (self.accepted_loss, self.accepts_loss) = (named.unwrap_or(0), named.is_some());
         self.accepts_loss
     }
 
-    pub fn flags(&self) -> Vec<String> {
+    pub(super) fn flags(&self) -> Vec<String> {
         let all = [
             (self.forces, "--force-new-cluster"),
             (self.accepted_loss != 0, &format!("{ACCEPT_LOSS}{}", self.accepted_loss)),
@@ -118,7 +118,7 @@ impl Unit {
         all.iter().filter(|(is_on, _)| *is_on).map(|(_, flag)| flag.to_string()).collect()
     }
 
-    pub fn config(&self, world: &World, host: usize) -> Config {
+    pub(super) fn config(&self, world: &World, host: usize) -> Config {
         world.settings.config_with(host, &self.initial, self.flags())
     }
 }

@@ -45,12 +45,12 @@ struct Recorder {
 struct Recorded(Rc<RefCell<dyn Services>>, Rc<Recorder>);
 
 impl Edges {
-    pub fn new(runtime: HostRuntime) -> Edges {
+    pub(crate) fn new(runtime: HostRuntime) -> Edges {
         Edges { runtime, recorders: RefCell::default(), further: RefCell::default() }
     }
 
     /// Takes the further edges of a member, and begins to record the calls of all edges.
-    pub fn start(&self, member: &mut Member<HostRuntime>, seed: u64) {
+    pub(crate) fn start(&self, member: &mut Member<HostRuntime>, seed: u64) {
         let first = Recorded(member.services.clone(), self.record(&member.sessions));
         member.services = Rc::new(RefCell::new(first));
         for own in member.take_further() {
@@ -76,7 +76,7 @@ impl Edges {
     }
 
     /// Tells the checkers which client request caused each new request of the edges.
-    pub fn report(&self, requests: &mut Requests) {
+    pub(crate) fn report(&self, requests: &mut Requests) {
         for Recorder { services, asked } in self.recorders.borrow().iter().map(Rc::as_ref) {
             asked.borrow_mut().report(&services.borrow(), requests);
         }

@@ -98,7 +98,7 @@ impl Observer for SimObserver {
 }
 
 impl SimObserver {
-    pub fn new(host: usize, member: usize, edges: Rc<Edges>) -> SimObserver {
+    pub(super) fn new(host: usize, member: usize, edges: Rc<Edges>) -> SimObserver {
         SimObserver { world: world(), host, member, edges, has_turned: Cell::new(false) }
     }
 

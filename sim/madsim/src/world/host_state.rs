@@ -83,7 +83,7 @@ pub(crate) struct Process {
 type Visitor = Box<dyn FnOnce(&Driver)>;
 
 impl Host {
-    pub fn new(number: usize, config: &SeedConfig) -> Host {
+    pub(crate) fn new(number: usize, config: &SeedConfig) -> Host {
         let mut rng = RngPurpose::Members.rng(config.seed).fork(number as u64);
         let clock = Clock::new(Moment(0), Instant(1 + rng.below(1 << 50)), config.rates[number]);
         let state = HostState {
@@ -108,57 +108,60 @@ impl Host {
         Host { number, node: OnceCell::new(), clock, holds: Cell::new(0), state }
     }
 
-    pub fn node(&self) -> NodeId {
+    pub(crate) fn node(&self) -> NodeId {
         *self.node.get().expect("the run has made the nodes")
     }
 
-    pub fn disk(&self) -> Arc<SimDisk> {
+    pub(crate) fn disk(&self) -> Arc<SimDisk> {
         self.state.borrow().disk.clone()
     }
 
     /// Replaces the disk, and returns the old one. The new disk gets its latency and capacity.
-    pub fn swap_disk(&self, disk: Arc<SimDisk>) -> Arc<SimDisk> {
+    pub(crate) fn swap_disk(&self, disk: Arc<SimDisk>) -> Arc<SimDisk> {
         disk.replace(&self.disk());
         std::mem::replace(&mut self.state.borrow_mut().disk, disk)
     }
 
-    pub fn empty(&self, config: &SeedConfig) {
+    pub(crate) fn empty(&self, config: &SeedConfig) {
         let disk = empty_disk(&mut self.state.borrow_mut().rng, config);
         self.swap_disk(Arc::new(disk));
         let state = &mut *self.state.borrow_mut();
         (state.unusable, state.member, state.written) = (None, None, None);
     }
 
-    pub fn is_in_use(&self) -> bool {
+    pub(crate) fn is_in_use(&self) -> bool {
         self.state.borrow().config.is_some()
     }
 
     /// The number of the member that has last run on the present disk.
-    pub fn member(&self) -> Option<usize> {
+    pub(crate) fn member(&self) -> Option<usize> {
         self.state.borrow().member.as_ref().map(|(number, _)| *number)
     }
 
-    pub fn id(&self) -> Option<MemberId> {
+    pub(crate) fn id(&self) -> Option<MemberId> {
         self.state.borrow().member.as_ref().map(|(_, boot)| boot.member)
     }
 
     /// The number of the running process.
-    pub fn process(&self) -> Option<u64> {
+    pub(crate) fn process(&self) -> Option<u64> {
         let state = self.state.borrow();
         state.process.as_ref().map(|_| state.processes)
     }
 
-    pub fn status(&self) -> Option<Status> {
+    pub(crate) fn status(&self) -> Option<Status> {
         self.state.borrow().process.as_ref()?.status
     }
 
     /// Whether the member is ready for clients, and has not begun to stop.
-    pub fn is_serving(&self) -> bool {
+    pub(crate) fn is_serving(&self) -> bool {
         self.state.borrow().process.as_ref().is_some_and(|process| process.control.is_serving())
     }
 
     /// Calls `look` after the driver's next turn. `None` if no process runs, or it ends first.
-    pub async fn visit<T: 'static>(&self, look: impl FnOnce(&Driver) -> T + 'static) -> Option<T> {
+    pub(crate) async fn visit<T: 'static>(
+        &self,
+        look: impl FnOnce(&Driver) -> T + 'static,
+    ) -> Option<T> {
         let (answer, answered) = oneshot::channel();
         let visitor = Box::new(|driver: &Driver| drop(answer.send(look(driver))));
         self.state.borrow_mut().process.as_mut()?.visitors.push(visitor);
@@ -166,7 +169,7 @@ impl Host {
     }
 
     /// Calls the functions that wait for a turn of the driver.
-    pub fn admit_visitors(&self, driver: &Driver) {
+    pub(crate) fn admit_visitors(&self, driver: &Driver) {
         let mut state = self.state.borrow_mut();
         let visitors = state.process.as_mut().map(|process| std::mem::take(&mut process.visitors));
         drop(state);
@@ -176,7 +179,7 @@ impl Host {
 
 impl HostState {
     /// Replaces the sizes, limits and random numbers of a start by those of the seed.
-    pub fn boot(&mut self, given: BootConfig, seed: &SeedConfig) -> BootConfig {
+    pub(crate) fn boot(&mut self, given: BootConfig, seed: &SeedConfig) -> BootConfig {
         BootConfig {
             incarnation: Incarnation(self.rng.next() | 1),
             boot_id: self.boot_id,

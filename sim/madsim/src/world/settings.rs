@@ -30,7 +30,7 @@ pub(crate) struct InitialCluster {
 pub(crate) const CLIENTS: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 1, 1));
 
 impl Settings {
-    pub fn draw(config: &SeedConfig) -> Settings {
+    pub(crate) fn draw(config: &SeedConfig) -> Settings {
         let mut rng = RngPurpose::Transport.rng(config.seed).fork(50);
         let (peer_tls, client_tls) = (rng.chance(30), rng.chance(30));
         let hosts = (0..config.work.places).map(address);
@@ -38,17 +38,17 @@ impl Settings {
         Settings { peer_tls, client_tls, auto_replace: rng.chance(35), certificates }
     }
 
-    pub fn peer_url(&self, host: usize) -> String {
+    pub(crate) fn peer_url(&self, host: usize) -> String {
         format!("{}://{}:{PEER_PORT}", scheme(self.peer_tls), address(host))
     }
 
     /// The configuration of a member, read from a command line as the server reads it.
-    pub fn config(&self, host: usize, initial: &InitialCluster) -> Config {
+    pub(crate) fn config(&self, host: usize, initial: &InitialCluster) -> Config {
         self.config_with(host, initial, Vec::new())
     }
 
     /// As [`Settings::config`], with further flags.
-    pub fn config_with(
+    pub(crate) fn config_with(
         &self,
         host: usize,
         initial: &InitialCluster,

@@ -258,7 +258,7 @@ impl Slots {
 
 /// The register access of a request, with the name of the register. `None` if the request uses no
 /// register, or had no effect.
-pub fn access_of(record: &Record) -> Option<(Vec<u8>, Access)> {
+pub(crate) fn access_of(record: &Record) -> Option<(Vec<u8>, Access)> {
     let answer = match &record.outcome {
         Outcome::Answered(answer) => Some(answer),
         Outcome::Unknown | Outcome::Pending => None,

@@ -39,9 +39,9 @@ pub const END_HEADERS: u8 = 4;
 pub const PADDED: u8 = 8;
 
 /// The setting SETTINGS_INITIAL_WINDOW_SIZE.
-pub const SETTING_WINDOW: u16 = 4;
+pub(crate) const SETTING_WINDOW: u16 = 4;
 /// The setting SETTINGS_MAX_CONCURRENT_STREAMS.
-pub const SETTING_STREAMS: u16 = 3;
+pub(crate) const SETTING_STREAMS: u16 = 3;
 
 /// A `RST_STREAM` error code, which gRPC clients report as `Internal`.
 pub(crate) const PROTOCOL_ERROR: u32 = 1;

@@ -17,7 +17,7 @@ use holdfast_core::support::rng::Rng;
 
 use super::{Breach, huffman};
 
-pub type Field = (String, String);
+pub(crate) type Field = (String, String);
 
 /// The size that HPACK counts for a table entry beyond its name and value, in bytes.
 const OVERHEAD: usize = 32;
@@ -65,7 +65,7 @@ impl Table {
 }
 
 #[derive(Clone, Debug)]
-pub struct Encoder(Table);
+pub(crate) struct Encoder(Table);
 
 impl Default for Encoder {
     fn default() -> Encoder {
@@ -74,7 +74,7 @@ impl Default for Encoder {
 }
 
 impl Encoder {
-    pub fn block(&mut self, rng: &mut Rng, fields: &[(&str, &str)]) -> Vec<u8> {
+    pub(crate) fn block(&mut self, rng: &mut Rng, fields: &[(&str, &str)]) -> Vec<u8> {
         let mut out = Vec::new();
         for (name, value) in fields {
             self.field(rng, name, value, &mut out);
@@ -128,7 +128,7 @@ fn integer(value: usize, bits: u32, pattern: u8, out: &mut Vec<u8>) {
 }
 
 #[derive(Clone, Debug)]
-pub struct Decoder(Table);
+pub(crate) struct Decoder(Table);
 
 impl Default for Decoder {
     fn default() -> Decoder {
@@ -141,7 +141,7 @@ impl Decoder {
     ///
     /// # Errors
     /// The block is malformed, or has an index without an entry.
-    pub fn block(&mut self, mut block: &[u8]) -> Result<Vec<Field>, Breach> {
+    pub(crate) fn block(&mut self, mut block: &[u8]) -> Result<Vec<Field>, Breach> {
         let mut fields = Vec::new();
         while let Some(first) = block.first().copied() {
             if first & 0xe0 == 0x20 {

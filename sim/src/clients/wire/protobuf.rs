@@ -8,11 +8,11 @@ use super::Breach;
 
 /// Encodes a message, field by field.
 #[derive(Clone, Debug, Default)]
-pub struct Writer(pub Vec<u8>);
+pub(crate) struct Writer(pub Vec<u8>);
 
 impl Writer {
     /// Adds a number, unless it is 0.
-    pub fn int(&mut self, field: u32, value: i64) -> &mut Writer {
+    pub(crate) fn int(&mut self, field: u32, value: i64) -> &mut Writer {
         if value != 0 {
             self.present_int(field, value);
         }
@@ -20,19 +20,19 @@ impl Writer {
     }
 
     /// Adds a number, even if it is 0.
-    pub fn present_int(&mut self, field: u32, value: i64) -> &mut Writer {
+    pub(crate) fn present_int(&mut self, field: u32, value: i64) -> &mut Writer {
         self.varint(u64::from(field) << 3);
         self.varint(value as u64);
         self
     }
 
     /// Adds a boolean, unless it is false.
-    pub fn flag(&mut self, field: u32, value: bool) -> &mut Writer {
+    pub(crate) fn flag(&mut self, field: u32, value: bool) -> &mut Writer {
         self.int(field, value.into())
     }
 
     /// Adds bytes, unless there are none.
-    pub fn bytes(&mut self, field: u32, value: &[u8]) -> &mut Writer {
+    pub(crate) fn bytes(&mut self, field: u32, value: &[u8]) -> &mut Writer {
         if !value.is_empty() {
             self.present_bytes(field, value);
         }
@@ -40,7 +40,7 @@ impl Writer {
     }
 
     /// Adds bytes or a nested message, even if it is empty.
-    pub fn present_bytes(&mut self, field: u32, value: &[u8]) -> &mut Writer {
+    pub(crate) fn present_bytes(&mut self, field: u32, value: &[u8]) -> &mut Writer {
         self.varint(u64::from(field) << 3 | 2);
         self.varint(value.len() as u64);
         self.0.extend_from_slice(value);
@@ -57,7 +57,7 @@ impl Writer {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Value<'a> {
+pub(crate) enum Value<'a> {
     Int(u64),
     /// A length-delimited value.
     Bytes(&'a [u8]),
@@ -68,7 +68,7 @@ impl<'a> Value<'a> {
     ///
     /// # Errors
     /// The value is not a number.
-    pub fn int(self) -> Result<i64, Breach> {
+    pub(crate) fn int(self) -> Result<i64, Breach> {
         match self {
             Value::Int(number) => Ok(number as i64),
             Value::Bytes(_) => Err("bytes where a number belongs".into()),
@@ -79,7 +79,7 @@ impl<'a> Value<'a> {
     ///
     /// # Errors
     /// The value is a number.
-    pub fn bytes(self) -> Result<&'a [u8], Breach> {
+    pub(crate) fn bytes(self) -> Result<&'a [u8], Breach> {
         match self {
             Value::Bytes(bytes) => Ok(bytes),
             Value::Int(_) => Err("a number where bytes belong".into()),
@@ -90,7 +90,7 @@ impl<'a> Value<'a> {
     ///
     /// # Errors
     /// The value is a number, or is not UTF-8.
-    pub fn text(self) -> Result<String, Breach> {
+    pub(crate) fn text(self) -> Result<String, Breach> {
         let text = std::str::from_utf8(self.bytes()?);
         text.map(str::to_string).map_err(|_| "text that is not UTF-8".into())
     }
@@ -100,7 +100,7 @@ impl<'a> Value<'a> {
 ///
 /// # Errors
 /// The message is malformed, or `visit` returns an error.
-pub fn fields<'a>(
+pub(crate) fn fields<'a>(
     mut message: &'a [u8],
     mut visit: impl FnMut(u32, Value<'a>) -> Result<(), Breach>,
 ) -> Result<(), Breach> {

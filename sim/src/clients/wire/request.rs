@@ -133,7 +133,7 @@ fn alarm(op: AlarmOp, out: &mut Writer) {
 }
 
 /// The number of the request to which a message belongs.
-pub fn op_of(message: &[u8]) -> Option<OpId> {
+pub(crate) fn op_of(message: &[u8]) -> Option<OpId> {
     let mut op = None;
     let read = fields(message, |field, value| {
         if let (TAG, Value::Int(number)) = (field, value) {

@@ -43,7 +43,7 @@ const KINDS: [Kind; 9] = [
 ];
 
 #[derive(Debug)]
-pub struct Hostile {
+pub(crate) struct Hostile {
     rng: Rng,
     kind: Kind,
     encoder: Encoder,
@@ -53,19 +53,19 @@ pub struct Hostile {
 
 impl Hostile {
     /// Creates a client whose behaviour the random generator selects.
-    pub fn new(mut rng: Rng) -> Hostile {
+    pub(crate) fn new(mut rng: Rng) -> Hostile {
         let kind = KINDS[rng.below(KINDS.len() as u64) as usize];
         let steps = rng.between(2, 12);
         Hostile { rng, kind, encoder: Encoder::default(), next: 1, steps }
     }
 
     /// Whether the client reads the server's bytes.
-    pub fn reads(&self) -> bool {
+    pub(crate) fn reads(&self) -> bool {
         !matches!(self.kind, Kind::ZeroWindow | Kind::Silent)
     }
 
     /// The bytes that the client sends next, or `None` when it has finished.
-    pub fn step(&mut self, first: bool) -> Option<Vec<u8>> {
+    pub(crate) fn step(&mut self, first: bool) -> Option<Vec<u8>> {
         self.steps = self.steps.checked_sub(1)?;
         let mut out = Vec::new();
         if first && !matches!(self.kind, Kind::Garbage | Kind::Silent) {

@@ -14,7 +14,7 @@ use super::Client;
 use crate::config::{RngPurpose, SeedConfig, WorkMix};
 
 /// The prefix of keys that are attached to leases.
-pub const PREFIX: &str = "lease/";
+pub(crate) const PREFIX: &str = "lease/";
 
 /// The lease id that all clients share.
 const SHARED: LeaseId = LeaseId(1);
@@ -32,7 +32,7 @@ impl Shared {
     }
 }
 
-pub fn is_shared(id: i64) -> bool {
+pub(crate) fn is_shared(id: i64) -> bool {
     id == SHARED.0
 }
 

@@ -29,7 +29,7 @@ use crate::config::{RngPurpose, SeedConfig, WorkMix};
 const PREFIX: &str = "lock/";
 
 /// The value that an elected client writes with Proclaim.
-pub const PROCLAIMED: &str = "elected";
+pub(crate) const PROCLAIMED: &str = "elected";
 
 /// The key that only the holder of the lock writes.
 const GUARDED: &str = "locked";
@@ -161,13 +161,13 @@ pub fn key(lease: LeaseId) -> Bytes {
 }
 
 /// The lease of a lock key, or `None` for other keys.
-pub fn lease_of(key: &[u8]) -> Option<LeaseId> {
+pub(crate) fn lease_of(key: &[u8]) -> Option<LeaseId> {
     let lease = std::str::from_utf8(key).ok()?.strip_prefix(PREFIX)?;
     i64::from_str_radix(lease, 16).ok().map(LeaseId)
 }
 
 /// The Lock or Election call that has the same effect as a request, if there is one.
-pub fn wish(query: &Query) -> Option<LockCall> {
+pub(crate) fn wish(query: &Query) -> Option<LockCall> {
     match query {
         Query::Txn(txn) => wish_of(txn),
         Query::Write(Write::DeleteRange(delete)) => {
@@ -178,7 +178,7 @@ pub fn wish(query: &Query) -> Option<LockCall> {
 }
 
 /// The call that has the same effect as a transaction.
-pub fn wish_of(txn: &Txn) -> Option<LockCall> {
+pub(crate) fn wish_of(txn: &Txn) -> Option<LockCall> {
     let Compare { keys, target: CompareTarget::Create(token), .. } = txn.compares.first()? else {
         return None;
     };
@@ -205,7 +205,7 @@ fn put(key: Bytes, value: Bytes, lease: LeaseId) -> TxnOp {
 
 /// What an outcome says about the lock. `None` if the request was not for the lock, or its result
 /// is unknown.
-pub fn result_of(query: &Query, outcome: &Outcome) -> Option<LockResult> {
+pub(crate) fn result_of(query: &Query, outcome: &Outcome) -> Option<LockResult> {
     match (wish(query), outcome) {
         (Some(LockCall::Unlock(_) | LockCall::Resign(..)), Outcome::Answered(_)) => {
             return Some(LockResult::Lost);

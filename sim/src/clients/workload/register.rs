@@ -27,7 +27,7 @@ const EPOCH: u64 = 3_000_000_000;
 const WIDTH: u64 = 2;
 
 /// The infix that marks the keys of a two-key register, as in `reg/4/both/a`.
-pub const PAIRED: &str = "/both/";
+pub(crate) const PAIRED: &str = "/both/";
 
 pub(super) fn draw(client: &mut Client, now: Moment) -> Query {
     let (epoch, place) = (now.0 / EPOCH, client.rng.below(WIDTH + 1));

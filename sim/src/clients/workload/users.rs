@@ -73,7 +73,7 @@ impl Account {
 
     /// A request about users or logins that takes priority over the client's other requests, if
     /// there is one.
-    pub fn wish(&mut self) -> Option<Query> {
+    pub(crate) fn wish(&mut self) -> Option<Query> {
         if let Some(query) = self.setup.last() {
             return Some(Query::Auth(query.clone()));
         }

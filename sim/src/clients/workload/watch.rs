@@ -348,7 +348,7 @@ impl WatchClient {
 }
 
 /// Whether the response cancels a watcher with `DataLoss`, because a value stays damaged.
-pub fn is_for_damage(response: &WatchResponse) -> bool {
+pub(crate) fn is_for_damage(response: &WatchResponse) -> bool {
     response.canceled && response.cancel_reason.contains("code = DataLoss")
 }
 

@@ -33,7 +33,7 @@ pub(in crate::laws) struct VoterSets {
 
 impl VoterSets {
     /// Follows membership changes and applied entries.
-    pub fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) {
+    pub(crate) fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) {
         if self.all.is_empty() {
             let first = (0..scene.swarm.members).map(|n| scene.history.member_id(n)).collect();
             self.all.insert(Index(0), first);
@@ -65,25 +65,25 @@ impl VoterSets {
     }
 
     /// The voters of a member's applied configuration, before and after its present turn.
-    pub fn of(&self, scene: &Scene<'_>, member: usize) -> [&Voters; 2] {
+    pub(crate) fn of(&self, scene: &Scene<'_>, member: usize) -> [&Voters; 2] {
         let (since, before, now) =
             self.applied.get(&member).copied().unwrap_or((scene.now, Index(0), Index(0)));
         let before = if since < scene.now { now } else { before };
         [self.at(before), self.at(now)]
     }
 
-    pub fn applied(&self, member: usize) -> Index {
+    pub(crate) fn applied(&self, member: usize) -> Index {
         self.applied.get(&member).map_or(Index(0), |known| known.2)
     }
 
     /// The voters after the entry at `index`.
-    pub fn at(&self, index: Index) -> &Voters {
+    pub(crate) fn at(&self, index: Index) -> &Voters {
         let last = self.all.range(..=index).next_back();
         last.expect("the first configuration is at 0").1
     }
 
     /// The membership changes, accepted or refused, in (`from`, `upto`].
-    pub fn changes(&self, from: Index, upto: Index) -> impl Iterator<Item = Index> + '_ {
+    pub(crate) fn changes(&self, from: Index, upto: Index) -> impl Iterator<Item = Index> + '_ {
         let from = from.max(self.forced).min(upto);
         self.all.range(from.next()..=upto).map(|(index, _)| *index)
     }

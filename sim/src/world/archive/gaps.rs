@@ -66,7 +66,7 @@ enum Emptying {
 }
 
 impl Losses {
-    pub fn new(mut rng: Rng) -> Losses {
+    pub(super) fn new(mut rng: Rng) -> Losses {
         Losses {
             waiting_bytes: if rng.chance(20) { SMALL_WAITING_BYTES } else { PACE.waiting_bytes },
             kept_after: BTreeMap::new(),

@@ -42,7 +42,7 @@ pub(super) struct Jump {
 
 impl WallClocks {
     /// Draws the clocks of a run whose faults end after `chaos`.
-    pub fn new(mut rng: Rng, chaos: Duration) -> WallClocks {
+    pub(super) fn new(mut rng: Rng, chaos: Duration) -> WallClocks {
         let most = if rng.chance(70) { BEHIND_MAX } else { 0 };
         let behind = std::array::from_fn(|_| rng.between(0, most));
         let end = Moment(0).after(chaos).0;
@@ -56,16 +56,16 @@ impl WallClocks {
     }
 
     /// Clocks that all show the true time.
-    pub fn exact(epoch: Time) -> WallClocks {
+    pub(super) fn exact(epoch: Time) -> WallClocks {
         WallClocks { epoch, behind: [0; 7], jump: None }
     }
 
     /// The true time.
-    pub fn at(&self, now: Moment) -> Time {
+    pub(super) fn at(&self, now: Moment) -> Time {
         Time(self.epoch.0 + now.0 / 1_000_000)
     }
 
-    pub fn of_member(&self, member: usize, now: Moment) -> Time {
+    pub(super) fn of_member(&self, member: usize, now: Moment) -> Time {
         let jump = self.jump.as_ref().filter(|jump| jump.during.contains(&now));
         let jump = jump.filter(|jump| jump.member.is_none_or(|only| only == member));
         let behind = self.behind[member % self.behind.len()];
@@ -73,7 +73,7 @@ impl WallClocks {
     }
 
     /// The time on the store's clock at a true time.
-    pub fn of_store(&self, time: Time) -> Time {
+    pub(crate) fn of_store(&self, time: Time) -> Time {
         let jump = self.jump.as_ref().filter(|jump| jump.member.is_none());
         let is_on =
             |jump: &&Jump| (self.at(jump.during.start)..self.at(jump.during.end)).contains(&time);

@@ -65,16 +65,16 @@ pub(super) struct Clients {
 }
 
 impl Clients {
-    pub fn keep_writes(&mut self) {
+    pub(crate) fn keep_writes(&mut self) {
         self.kept = Some(Vec::new());
     }
 
     /// Forgets the acknowledged writes, because the operator changes a disk or begins a new cluster.
-    pub fn forget_writes(&mut self) {
+    pub(crate) fn forget_writes(&mut self) {
         (self.kept, self.joined) = (None, BTreeSet::new());
     }
 
-    pub fn join(&mut self, a: usize, b: usize) {
+    pub(super) fn join(&mut self, a: usize, b: usize) {
         self.joined.extend([(a, b), (b, a)]);
     }
 
@@ -102,7 +102,7 @@ impl Process {
 impl Site {
     /// Sends one round of requests. As in the server, a process accepts clients only after it has
     /// published its name and URLs.
-    pub fn send_requests(&mut self) {
+    pub(crate) fn send_requests(&mut self) {
         for at in self.running() {
             let Process { id, observed, .. } = self.process(at).expect("it runs");
             let (member, is_published) = (*id, observed.is_published);
@@ -133,14 +133,14 @@ impl Site {
             && self.process(at).is_some_and(|process| process.observed.history.is_empty())
     }
 
-    pub fn put(&mut self, at: usize) {
+    pub(super) fn put(&mut self, at: usize) {
         self.clients.keys += 1;
         let key = self.clients.keys;
         self.ask(at, Ask::Propose(put(&key.to_string())), Call::Put(key));
     }
 
     /// Sends a command of the operator, who does not wait for the answer.
-    pub fn propose(&mut self, at: usize, op: Op) {
+    pub(super) fn propose(&mut self, at: usize, op: Op) {
         self.ask(at, Ask::Propose(op), Call::Other);
     }
 
@@ -160,7 +160,7 @@ impl Site {
 
     /// Records a handshake between two processes. If the peer has keys, O5 then forbids serving an
     /// empty store.
-    pub fn note_contact(&mut self, a: usize, b: usize) {
+    pub(crate) fn note_contact(&mut self, a: usize, b: usize) {
         for (at, other) in [(a, b), (b, a)] {
             let (now, other) = (self.now, self.process(other).expect("it runs"));
             if !other.observed.history.is_empty() {
@@ -184,7 +184,7 @@ impl Site {
     }
 
     /// Notes an acknowledgement of entries, and whether its sender really has the leader's log.
-    pub fn observe_message(&mut self, from: usize, to: usize, message: &Message) {
+    pub(crate) fn observe_message(&mut self, from: usize, to: usize, message: &Message) {
         let Message::Raft(raft) = message else { return };
         let (Some(sender), Some(leader)) = (self.process(from), self.process(to)) else { return };
         if raft.kind != RaftKind::AppendResponse || raft.reject {
@@ -200,7 +200,7 @@ impl Site {
         *acknowledged = raft.log.index.max(*acknowledged);
     }
 
-    pub fn observe_turn(&mut self, at: usize, output: &TurnOutput) {
+    pub(crate) fn observe_turn(&mut self, at: usize, output: &TurnOutput) {
         self.check_commit(at, output);
         if let Some(state) = output.publications.last() {
             self.check_history(

@@ -104,7 +104,7 @@ fn expect_service(site: &mut Site, at: usize, law: &'static str, when: &str) {
 
 impl Site {
     /// Checks, for an arriving message, that its receiver is not a clone that no peer has dialled (N3).
-    pub fn check_receiver(&mut self, from: usize, to: usize) {
+    pub(crate) fn check_receiver(&mut self, from: usize, to: usize) {
         if self.machines[to].is_undialled_clone {
             self.broke(
                 "N3",

@@ -15,13 +15,13 @@ use crate::config::{CLUSTER, member_id};
 pub(super) struct Waiting(Newcomer);
 
 impl Site {
-    pub fn wait_for_identity(&mut self, at: usize) {
+    pub(crate) fn wait_for_identity(&mut self, at: usize) {
         let may_found = at < self.founders();
         self.machines[at].waiting = Some(Waiting(Newcomer { may_found, has_run: false }));
     }
 
     /// Lets a process without a member id query its peers once.
-    pub fn seek_identity(&mut self, at: usize) {
+    pub(crate) fn seek_identity(&mut self, at: usize) {
         let Some(Waiting(mut newcomer)) = self.machines[at].waiting else { return };
         let is_own = |member: &Member| member.peer_urls == [peer_url(at)];
         let survey = self.survey(at, is_own);

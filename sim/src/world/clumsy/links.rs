@@ -36,7 +36,7 @@ pub(super) struct Links {
 }
 
 impl Links {
-    pub fn new(reported: &[Member]) -> Links {
+    pub(super) fn new(reported: &[Member]) -> Links {
         let told = reported.iter().map(|member| (member.id, member.peer_urls.clone())).collect();
         Links { told, ..Links::default() }
     }
@@ -67,7 +67,7 @@ impl Process {
 }
 
 impl Site {
-    pub fn reaches(&self, a: usize, b: usize) -> bool {
+    pub(super) fn reaches(&self, a: usize, b: usize) -> bool {
         self.machines[a].side == self.machines[b].side
     }
 
@@ -77,11 +77,11 @@ impl Site {
             && self.machines[to].firewall != Some(Firewall::Inbound)
     }
 
-    pub fn machine_at(&self, url: &str) -> Option<usize> {
+    pub(crate) fn machine_at(&self, url: &str) -> Option<usize> {
         (0..self.machines.len()).find(|at| peer_url(*at) == url)
     }
 
-    pub fn dial_peers(&mut self, at: usize) {
+    pub(super) fn dial_peers(&mut self, at: usize) {
         let Some(process) = &mut self.machines[at].process else { return };
         process.links.open.keys().for_each(|peer| process.admission.note_answer(*peer));
         let (unconnected, may_be_clone) = (process.unconnected(), process.admission.may_be_clone());
@@ -192,7 +192,7 @@ impl Site {
     }
 
     /// Closes the connections whose other end has stopped, or is out of reach.
-    pub fn close_broken_links(&mut self) {
+    pub(crate) fn close_broken_links(&mut self) {
         for at in self.running() {
             let open = self.process(at).expect("it runs").links.open.clone();
             for (peer, end) in open {
@@ -231,7 +231,7 @@ impl Site {
         }
     }
 
-    pub fn send(&mut self, at: usize, to: MemberId, message: Message) {
+    pub(super) fn send(&mut self, at: usize, to: MemberId, message: Message) {
         let process = self.process(at).expect("it runs");
         let Some(&to) = process.links.open.get(&to) else { return };
         let from = (at, process.run);
@@ -241,7 +241,7 @@ impl Site {
         self.after(delay, Event::Arrive { from, to, message: Box::new(message) });
     }
 
-    pub fn arrive(&mut self, from: End, to: End, message: Message) {
+    pub(super) fn arrive(&mut self, from: End, to: End, message: Message) {
         if !self.runs(from) || !self.runs(to) || !self.reaches(from.0, to.0) {
             return;
         }

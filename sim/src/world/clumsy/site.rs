@@ -115,7 +115,7 @@ pub(super) fn advertised(machine: usize) -> Advertised {
 }
 
 impl Site {
-    pub fn new(config: SeedConfig, mut rng: Rng, is_verbose: bool) -> Site {
+    pub(super) fn new(config: SeedConfig, mut rng: Rng, is_verbose: bool) -> Site {
         let machines = (0..config.members + config.spares).map(|number| {
             let (disk, clocks) = (empty_disk(&config, &mut rng), rng.fork(number as u64));
             Machine {
@@ -150,45 +150,45 @@ impl Site {
         }
     }
 
-    pub fn founders(&self) -> usize {
+    pub(super) fn founders(&self) -> usize {
         self.config.members
     }
 
-    pub fn process(&self, at: usize) -> Option<&Process> {
+    pub(super) fn process(&self, at: usize) -> Option<&Process> {
         self.machines[at].process.as_deref()
     }
 
-    pub fn running(&self) -> Vec<usize> {
+    pub(super) fn running(&self) -> Vec<usize> {
         (0..self.machines.len()).filter(|at| self.process(*at).is_some()).collect()
     }
 
-    pub fn instant(&self) -> Instant {
+    pub(super) fn instant(&self) -> Instant {
         Instant(1 + self.now.0)
     }
 
-    pub fn say(&self, line: impl FnOnce() -> String) {
+    pub(super) fn say(&self, line: impl FnOnce() -> String) {
         if self.is_verbose {
             print_trace(self.now, &line());
         }
     }
 
-    pub fn broke(&mut self, checker: &'static str, what: String) {
+    pub(super) fn broke(&mut self, checker: &'static str, what: String) {
         if self.broken.iter().all(|broken| broken.checker != checker) {
             self.say(|| format!("{checker} is broken: {what}"));
             self.broken.push(Violation { checker, at: self.now, what });
         }
     }
 
-    pub fn count(&mut self, law: &'static str) {
+    pub(super) fn count(&mut self, law: &'static str) {
         *self.compared.entry(law).or_default() += 1;
     }
 
-    pub fn after(&mut self, delay: Duration, event: Event) {
+    pub(super) fn after(&mut self, delay: Duration, event: Event) {
         self.scheduled += 1;
         self.queue.insert((self.now.after(delay), self.scheduled), event);
     }
 
-    pub fn run_for(&mut self, time: Duration) {
+    pub(crate) fn run_for(&mut self, time: Duration) {
         let end = self.now.after(time);
         while let Some(first) = self.queue.first_entry().filter(|first| first.key().0 <= end) {
             let ((now, number), event) = first.remove_entry();
@@ -200,7 +200,7 @@ impl Site {
     }
 
     /// Returns whether the condition has come true in time.
-    pub fn wait(&mut self, most: Duration, is_done: impl Fn(&Site) -> bool) -> bool {
+    pub(super) fn wait(&mut self, most: Duration, is_done: impl Fn(&Site) -> bool) -> bool {
         let end = self.now.after(most);
         while !is_done(self) && self.now < end {
             self.run_for(ROUND);
@@ -230,7 +230,7 @@ impl Site {
         }
     }
 
-    pub fn tell(&mut self, at: usize, input: DriverInput) {
+    pub(super) fn tell(&mut self, at: usize, input: DriverInput) {
         if let Some(process) = &mut self.machines[at].process {
             process.inbox.push(input);
             self.wake(at, Duration::from_micros(50));
@@ -298,7 +298,7 @@ impl Site {
     }
 
     /// Starts the process of a machine, unless it runs.
-    pub fn start(&mut self, at: usize) {
+    pub(super) fn start(&mut self, at: usize) {
         let machine = &mut self.machines[at];
         machine.is_in_use = true;
         if machine.process.is_some() || machine.waiting.is_some() {
@@ -315,7 +315,7 @@ impl Site {
     }
 
     /// Ends all partitions, and starts all machines that are in use.
-    pub fn start_all(&mut self) {
+    pub(crate) fn start_all(&mut self) {
         self.machines.iter_mut().for_each(|machine| machine.side = false);
         for at in 0..self.machines.len() {
             if self.machines[at].is_in_use {
@@ -325,13 +325,13 @@ impl Site {
     }
 
     /// Starts a member with this id. `reported` is the member list that peers have given it.
-    pub fn start_as(&mut self, at: usize, id: MemberId, reported: &[Member]) {
+    pub(super) fn start_as(&mut self, at: usize, id: MemberId, reported: &[Member]) {
         if let Err(fault) = self.try_start_as(at, id, reported) {
             self.exit(at, &fault);
         }
     }
 
-    pub fn try_start_as(
+    pub(crate) fn try_start_as(
         &mut self,
         at: usize,
         id: MemberId,
@@ -363,7 +363,7 @@ impl Site {
     }
 
     /// Stops a process as SIGTERM does.
-    pub fn stop_in_order(&mut self, at: usize) {
+    pub(crate) fn stop_in_order(&mut self, at: usize) {
         let Some(process) = &mut self.machines[at].process else { return };
         process.log_end = LogEnd::Wanted;
         self.wake(at, Duration::ZERO);
@@ -374,7 +374,7 @@ impl Site {
         self.stop(at);
     }
 
-    pub fn stop(&mut self, at: usize) {
+    pub(super) fn stop(&mut self, at: usize) {
         self.machines[at].waiting = None;
         if self.machines[at].process.take().is_some() {
             self.say(|| format!("m{at} stops"));
@@ -385,7 +385,7 @@ impl Site {
     }
 
     /// Handles a process that exits by itself. An exit without advice for the operator breaks O4.
-    pub fn exit(&mut self, at: usize, fault: &Fault) {
+    pub(super) fn exit(&mut self, at: usize, fault: &Fault) {
         self.say(|| format!("m{at} exits: {fault}"));
         self.stop(at);
         match fault.kind {
@@ -397,7 +397,7 @@ impl Site {
     }
 
     /// Stops a machine, and gives it another disk, or an empty one. Returns the disk that it has had.
-    pub fn change_disk(&mut self, at: usize, disk: Option<Arc<SimDisk>>) -> Arc<SimDisk> {
+    pub(crate) fn change_disk(&mut self, at: usize, disk: Option<Arc<SimDisk>>) -> Arc<SimDisk> {
         self.stop(at);
         let disk = disk.unwrap_or_else(|| empty_disk(&self.config, &mut self.rng));
         (self.machines[at].last_seen, self.machines[at].message) = (None, None);

@@ -45,7 +45,7 @@ pub(super) struct Etcd {
 }
 
 impl Etcd {
-    pub fn is_primary(&self) -> bool {
+    pub(super) fn is_primary(&self) -> bool {
         self.raft.role == Role::Leader && self.primary == self.raft.term
     }
 }

@@ -66,7 +66,7 @@ struct Route {
 pub(super) struct Delivery(Route, Packet);
 
 impl Links {
-    pub fn new(limits: &Limits) -> Links {
+    pub(super) fn new(limits: &Limits) -> Links {
         Links { inbound: Inbound::new(Flags::of(limits)), feeds: BTreeMap::new() }
     }
 }

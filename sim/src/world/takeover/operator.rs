@@ -52,7 +52,7 @@ pub(super) struct Operator {
 }
 
 impl Operator {
-    pub fn new(seed: u64) -> Operator {
+    pub(super) fn new(seed: u64) -> Operator {
         let mut rng = RngPurpose::Membership.rng(seed).fork(9);
         Operator {
             is_done: false,
@@ -66,7 +66,7 @@ impl Operator {
         }
     }
 
-    pub fn starts_etcd(&self, member: usize) -> bool {
+    pub(crate) fn starts_etcd(&self, member: usize) -> bool {
         self.goal == Program::Etcd || self.rival == Some(member)
     }
 }

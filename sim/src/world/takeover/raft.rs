@@ -82,32 +82,32 @@ enum Flow {
 
 impl Raft {
     /// A founder begins with committed entries, and a later member with none.
-    pub fn new(id: u64, election_ticks: u64, log: Vec<Entry>) -> Raft {
+    pub(super) fn new(id: u64, election_ticks: u64, log: Vec<Entry>) -> Raft {
         let (term, commit) = (u64::from(!log.is_empty()), log.len() as u64);
         Raft { id, election_ticks, term, commit, log: log.into(), ..Raft::default() }
     }
 
-    pub fn is_voter(&self) -> bool {
+    pub(super) fn is_voter(&self) -> bool {
         self.members.voters.contains(&self.id)
     }
 
-    pub fn entry(&self, index: u64) -> Option<&Entry> {
+    pub(super) fn entry(&self, index: u64) -> Option<&Entry> {
         self.log.get(index.checked_sub(self.base.index.0 + 1)? as usize)
     }
 
-    pub fn position(&self, index: u64) -> Position {
+    pub(super) fn position(&self, index: u64) -> Position {
         Position::new(index, self.term_of(index))
     }
 
     /// Drops all but `kept` of the applied entries.
-    pub fn compact(&mut self, kept: u64) {
+    pub(super) fn compact(&mut self, kept: u64) {
         while self.base.index.0 + kept < self.applied {
             self.base = self.position(self.base.index.0 + 1);
             self.log.pop_front();
         }
     }
 
-    pub fn follow(&mut self, term: u64, leader: u64) {
+    pub(super) fn follow(&mut self, term: u64, leader: u64) {
         if term > self.term {
             (self.term, self.vote) = (term, 0);
         }
@@ -116,7 +116,7 @@ impl Raft {
         self.reads.clear();
     }
 
-    pub fn configure(&mut self, members: ConfState) {
+    pub(crate) fn configure(&mut self, members: ConfState) {
         self.members = members;
         if self.role == Role::Leader {
             let all = [&self.members.voters[..], &self.members.learners].concat();
@@ -127,7 +127,7 @@ impl Raft {
         }
     }
 
-    pub fn tick(&mut self, rng: &mut Rng) {
+    pub(super) fn tick(&mut self, rng: &mut Rng) {
         self.elapsed += 1;
         let is_due = self.elapsed >= self.election_ticks;
         if self.role != Role::Leader {
@@ -148,11 +148,11 @@ impl Raft {
     }
 
     /// Passes a proposal or a read index request of this member to Raft.
-    pub fn ask(&mut self, kind: i32, entry: Entry) -> Verdict {
+    pub(super) fn ask(&mut self, kind: i32, entry: Entry) -> Verdict {
         self.step(Message { kind, from: self.id, entries: vec![entry], ..Message::default() })
     }
 
-    pub fn hand_over(&mut self, to: u64) {
+    pub(super) fn hand_over(&mut self, to: u64) {
         let Some(peer) = self.peers.get(&to).filter(|_| self.members.voters.contains(&to)) else {
             return;
         };
@@ -163,13 +163,13 @@ impl Raft {
     }
 
     /// Ends a snapshot transfer. `taken` is the snapshot's last entry, if it has arrived.
-    pub fn snapshot_ended(&mut self, to: u64, taken: Option<u64>) {
+    pub(crate) fn snapshot_ended(&mut self, to: u64, taken: Option<u64>) {
         if let Some(peer) = self.peers.get_mut(&to).filter(|peer| peer.flow == Flow::Snapshot) {
             (peer.flow, peer.next) = (Flow::ProbeSent, peer.matched.max(taken.unwrap_or(0)) + 1);
         }
     }
 
-    pub fn step(&mut self, message: Message) -> Verdict {
+    pub(super) fn step(&mut self, message: Message) -> Verdict {
         if !self.takes_term(&message) {
             return Ok(());
         }

@@ -41,31 +41,31 @@ pub(super) struct Applied {
 }
 
 impl Replay {
-    pub fn new(limits: &Limits) -> Replay {
+    pub(super) fn new(limits: &Limits) -> Replay {
         let lease_ttl_min = (limits.election_timeout.as_millis() * 3).div_ceil(2_000) as i64;
         let (tokens, passwords, version) = Default::default();
         let (model, applied) = (Model::of_etcd(), vec![Applied::default()]);
         Replay { model, tokens, passwords, version, lease_ttl_min, applied }
     }
 
-    pub fn last(&self) -> u64 {
+    pub(super) fn last(&self) -> u64 {
         self.applied.len() as u64 - 1
     }
 
-    pub fn at(&self, index: u64) -> &Applied {
+    pub(super) fn at(&self, index: u64) -> &Applied {
         &self.applied[index as usize]
     }
 
-    pub fn step(&self, index: u64) -> &Step {
+    pub(super) fn step(&self, index: u64) -> &Step {
         &self.model.steps()[index as usize - 1]
     }
 
-    pub fn members(&self, index: u64) -> raftpb::ConfState {
+    pub(super) fn members(&self, index: u64) -> raftpb::ConfState {
         let listed = self.at(index).tables.conf_state.clone().unwrap_or_default();
         raftpb::ConfState { voters: listed.voters, learners: listed.learners }
     }
 
-    pub fn push(&mut self, entry: Entry) -> Verdict {
+    pub(super) fn push(&mut self, entry: Entry) -> Verdict {
         let (request, who, op) = decode::entry(&entry, self.lease_ttl_min)?;
         let is_done = self.model.apply_at(Index(entry.index), &who, &op).verdict.is_ok();
         let is_known =
@@ -95,7 +95,7 @@ impl Replay {
 
     /// Checks that the last entry has the same effect in etcd as its translation has in Holdfast.
     /// The translation is command number `steps` (counted from 1) in the model `oracle`.
-    pub fn check_effect(&self, oracle: &Model, steps: usize) -> Verdict {
+    pub(crate) fn check_effect(&self, oracle: &Model, steps: usize) -> Verdict {
         let (own, other) = (self.step(self.last()), &oracle.steps()[steps - 1]);
         // Login answers may differ: only Holdfast refuses one if the user changed after the
         // password check.
@@ -109,12 +109,12 @@ impl Replay {
     }
 
     /// Everything in the database except the keys.
-    pub fn state(&self, index: u64) -> State {
+    pub(super) fn state(&self, index: u64) -> State {
         let Applied { entry, tables, .. } = self.at(index);
         State { consistent_index: index, term: entry.term, ..State::clone(tables) }
     }
 
-    pub fn snapshot(&self, index: u64) -> Result<(raftpb::Snapshot, Vec<u8>), WriteError> {
+    pub(super) fn snapshot(&self, index: u64) -> Result<(raftpb::Snapshot, Vec<u8>), WriteError> {
         let (mut plan, records) = (Plan::new(&self.state(index))?, self.records(index));
         records.iter().try_for_each(|(key, value)| plan.record(*key, value.len()))?;
         let mut writer = file::Writer::new(plan.finish()?, Vec::new())?;
@@ -123,7 +123,7 @@ impl Replay {
         Ok((raftpb::Snapshot { data: "{}".into(), metadata }, writer.finish()?))
     }
 
-    pub fn check_snapshot(&self, snapshot: &raftpb::Snapshot, database: &[u8]) -> Verdict {
+    pub(crate) fn check_snapshot(&self, snapshot: &raftpb::Snapshot, database: &[u8]) -> Verdict {
         let described = snapshot.metadata.clone().unwrap_or_default();
         let index = described.index;
         if !(1..=self.last()).contains(&index) || described != self.metadata(index) {

@@ -31,7 +31,7 @@ pub(super) struct Shared {
 
 impl DiskThread {
     /// Starts a thread that performs one operation after the other.
-    pub fn new(name: &str, disk: Arc<dyn Disk>, wake: Wake) -> DiskThread {
+    pub(crate) fn new(name: &str, disk: Arc<dyn Disk>, wake: Wake) -> DiskThread {
         DiskThread::run(name, disk, wake, one_by_one)
     }
 
@@ -50,11 +50,11 @@ impl DiskThread {
         DiskThread { shared, thread: Some(thread) }
     }
 
-    pub fn submit(&self, token: Token, op: DiskOp) {
+    pub(crate) fn submit(&self, token: Token, op: DiskOp) {
         self.shared.queue.push(token, op);
     }
 
-    pub fn reap(&self, into: &mut Vec<Completion>) {
+    pub(crate) fn reap(&self, into: &mut Vec<Completion>) {
         into.append(&mut held(&self.shared.done));
     }
 
@@ -75,7 +75,7 @@ impl Drop for DiskThread {
 }
 
 impl Shared {
-    pub fn complete(&self, completions: &mut Vec<Completion>) {
+    pub(super) fn complete(&self, completions: &mut Vec<Completion>) {
         held(&self.done).append(completions);
         (self.wake)();
     }

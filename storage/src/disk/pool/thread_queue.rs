@@ -28,7 +28,7 @@ pub(super) struct Queue {
 }
 
 impl ThreadQueue {
-    pub fn push(&self, token: Token, op: DiskOp) {
+    pub(super) fn push(&self, token: Token, op: DiskOp) {
         let mut queue = held(&self.queue);
         queue.orders.push_back((token, op));
         self.waiting.store(queue.orders.len(), Ordering::Release);
@@ -39,19 +39,19 @@ impl ThreadQueue {
         }
     }
 
-    pub fn close(&self) {
+    pub(super) fn close(&self) {
         held(&self.queue).closed = true;
         self.arrived.notify_one();
     }
 
     #[cfg(test)]
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.waiting.load(Ordering::Acquire) == 0
     }
 
     /// Waits until the queue has an operation, then calls `take` with the queue. `None` if the
     /// queue is closed and empty. Polls `spins` times before it sleeps.
-    pub fn next<T>(&self, spins: usize, take: impl FnOnce(&mut Queue) -> T) -> Option<T> {
+    pub(super) fn next<T>(&self, spins: usize, take: impl FnOnce(&mut Queue) -> T) -> Option<T> {
         for _ in 0..spins {
             if self.waiting.load(Ordering::Acquire) > 0 {
                 break;

@@ -71,7 +71,7 @@ pub(super) enum Piece {
     Flush,
 }
 
-pub struct Rest<'a> {
+pub(super) struct Rest<'a> {
     pub offset: u64,
     pub bytes: &'a [u8],
     pub direct: bool,
@@ -79,7 +79,7 @@ pub struct Rest<'a> {
 
 impl Flight {
     /// Creates the operation for these parts. Also returns the pieces to submit first.
-    pub fn new(
+    pub(super) fn new(
         token: Token,
         file: FileName,
         handle: Arc<Handle>,
@@ -100,18 +100,18 @@ impl Flight {
     }
 
     /// The unwritten rest of part `nth`.
-    pub fn rest(&self, nth: usize) -> Rest<'_> {
+    pub(super) fn rest(&self, nth: usize) -> Rest<'_> {
         let Part { offset, bytes, written, direct, .. } = &self.parts[nth];
         Rest { offset: offset + *written as u64, bytes: &bytes[*written..], direct: *direct }
     }
 
     /// Counts a piece as pending. Call this when the piece is queued for the kernel.
-    pub fn begun(&mut self) {
+    pub(super) fn begun(&mut self) {
         self.pending += 1;
     }
 
     /// Handles the result of a piece. Returns the piece to start next.
-    pub fn returned(&mut self, piece: Piece, result: i32, disk: &FileDisk) -> Option<Piece> {
+    pub(super) fn returned(&mut self, piece: Piece, result: i32, disk: &FileDisk) -> Option<Piece> {
         self.pending -= 1;
         let outcome = match (u32::try_from(result), piece) {
             (Err(_), Piece::Write(nth)) => self.refused(nth, result, disk),
@@ -129,32 +129,32 @@ impl Flight {
     }
 
     /// Handles a piece that the kernel has not taken and will not take.
-    pub fn withdrawn(&mut self, error: io::Error) {
+    pub(super) fn withdrawn(&mut self, error: io::Error) {
         self.pending -= 1;
         self.fail(error);
     }
 
     /// Fails the operation. Only the first error is reported.
-    pub fn fail(&mut self, error: io::Error) {
+    pub(super) fn fail(&mut self, error: io::Error) {
         self.failed.get_or_insert(error);
     }
 
     /// The kind of this operation's error, if the disk was full.
-    pub fn full(&self) -> Option<io::ErrorKind> {
+    pub(super) fn full(&self) -> Option<io::ErrorKind> {
         self.failed.as_ref().filter(|error| is_full(error)).map(io::Error::kind)
     }
 
     /// Marks this write as failed, because another write in flight has found the disk full.
-    pub fn doubt(&mut self, kind: io::ErrorKind) {
+    pub(super) fn doubt(&mut self, kind: io::ErrorKind) {
         self.doubt.get_or_insert(kind.into());
     }
 
     /// Whether none of this operation's pieces is pending in the kernel.
-    pub fn is_idle(&self) -> bool {
+    pub(super) fn is_idle(&self) -> bool {
         self.pending == 0
     }
 
-    pub fn end(self) -> Completion {
+    pub(super) fn end(self) -> Completion {
         assert!(self.is_idle(), "the kernel may still read the buffers (law 1)");
         let whole = self.parts.iter().all(|part| part.written == part.bytes.len());
         let cached = self.parts.iter().any(|part| !part.direct);

@@ -58,7 +58,7 @@ impl Ring {
     ///
     /// # Errors
     /// If the kernel has no io_uring, forbids it, or lacks an operation that the log needs.
-    pub fn new(event: BorrowedFd<'_>) -> io::Result<Ring> {
+    pub(super) fn new(event: BorrowedFd<'_>) -> io::Result<Ring> {
         let uring = IoUring::new(ENTRIES)?;
         let mut probe = Probe::new();
         uring.submitter().register_probe(&mut probe)?;
@@ -73,7 +73,11 @@ impl Ring {
     }
 
     /// Takes an operation. The next [`Ring::send`] passes it to the kernel.
-    pub fn take(&mut self, (flight, pieces): (Flight, Vec<Piece>), ended: &mut Vec<Completion>) {
+    pub(super) fn take(
+        &mut self,
+        (flight, pieces): (Flight, Vec<Piece>),
+        ended: &mut Vec<Completion>,
+    ) {
         let slot = self.flights.iter().position(Option::is_none).unwrap_or(self.flights.len());
         if slot == self.flights.len() {
             self.flights.push(None);
@@ -86,7 +90,7 @@ impl Ring {
     }
 
     /// Passes all waiting pieces to the kernel, in one system call.
-    pub fn send(&mut self, ended: &mut Vec<Completion>) {
+    pub(super) fn send(&mut self, ended: &mut Vec<Completion>) {
         while !self.unsent.is_empty() && self.broken.is_none() {
             match self.uring.submit() {
                 Ok(count) => drop(self.unsent.drain(..count)),
@@ -101,7 +105,7 @@ impl Ring {
     }
 
     /// Collects completions without a system call, and sends the pieces that follow from them.
-    pub fn collect(&mut self, disk: &FileDisk, ended: &mut Vec<Completion>) {
+    pub(super) fn collect(&mut self, disk: &FileDisk, ended: &mut Vec<Completion>) {
         loop {
             if self.uring.submission().cq_overflow() {
                 // The ring had no room for all completions. If this call fails, the next `collect`
@@ -129,7 +133,7 @@ impl Ring {
     }
 
     /// Waits for a completion, if any piece is pending in the kernel.
-    pub fn wait(&mut self, ended: &mut Vec<Completion>) -> io::Result<()> {
+    pub(super) fn wait(&mut self, ended: &mut Vec<Completion>) -> io::Result<()> {
         for _ in 0..REFUSALS_MAX {
             self.send(ended);
             if self.unsent.is_empty() {
@@ -144,7 +148,7 @@ impl Ring {
     }
 
     /// Whether any operation is still in flight.
-    pub fn is_busy(&self) -> bool {
+    pub(super) fn is_busy(&self) -> bool {
         self.flights.iter().any(Option::is_some)
     }
 

@@ -19,7 +19,7 @@ pub(in crate::wal) struct Pace {
 }
 
 impl Pace {
-    pub fn tick(&mut self, durable: u64, issued: u64) {
+    pub(crate) fn tick(&mut self, durable: u64, issued: u64) {
         let (was_durable, was_issued) = std::mem::replace(&mut self.seen, (durable, issued));
         if !self.is_slow {
             self.last_of_crowd = issued;

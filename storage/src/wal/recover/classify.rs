@@ -27,7 +27,7 @@
 
 /// The state of a batch in the data area.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Body {
+pub(crate) enum Body {
     /// The header and the records are complete.
     Whole,
     /// A header or a descriptor describes the batch, but the batch is not complete.
@@ -38,7 +38,7 @@ pub enum Body {
 
 /// The state of a batch's slot in the directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Descriptor {
+pub(crate) enum Descriptor {
     /// Identical to the header, or merely intact if the header is unreadable.
     Same,
     /// Intact, but different from the header.
@@ -49,7 +49,7 @@ pub enum Descriptor {
 
 /// What recovery has found for one batch number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Seen {
+pub(crate) struct Seen {
     pub body: Body,
     pub descriptor: Descriptor,
     /// Whether its `chain` field is the checksum of the previous batch's header.
@@ -61,7 +61,7 @@ pub struct Seen {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub(crate) enum Verdict {
     Good,
     /// Keep it, and write its descriptor again.
     KeepAndDescribe,
@@ -74,7 +74,7 @@ pub enum Verdict {
 }
 
 /// The verdict on a batch. All batches before it must be good.
-pub fn classify(seen: Seen) -> Verdict {
+pub(crate) fn classify(seen: Seen) -> Verdict {
     match (seen.body, seen.descriptor, seen.chained, seen.proven, seen.later) {
         (Body::Whole, Descriptor::Same, true, _, _) => Verdict::Good,
         (Body::Whole, Descriptor::Other | Descriptor::Absent, true, _, _) => {

@@ -24,7 +24,7 @@ use crate::wal::spans::Spans;
 use crate::wal::terms::Terms;
 
 #[derive(Debug)]
-pub struct Replay {
+pub(crate) struct Replay {
     pub terms: Terms,
     pub spans: Spans,
     /// The entries above the checkpoint.
@@ -33,13 +33,13 @@ pub struct Replay {
 
 impl Replay {
     /// Begins with the first batch of the log. Its header has the term of the entry before it.
-    pub fn new(first: &Header) -> Replay {
+    pub(crate) fn new(first: &Header) -> Replay {
         let base = Position { index: Index(first.first.0 - 1), term: first.prev_term };
         Replay { terms: Terms::new(base), spans: Spans::default(), entries: BTreeMap::new() }
     }
 
     /// Adds the next batch with its entries. `sequence` is the number of its file.
-    pub fn batch(&mut self, found: &mut Found, sequence: u64) -> Result<(), Fault> {
+    pub(crate) fn batch(&mut self, found: &mut Found, sequence: u64) -> Result<(), Fault> {
         let header = &found.header;
         let last = self.terms.last().index;
         if header.first > last.next() {
@@ -66,7 +66,7 @@ impl Replay {
     }
 
     /// Continues the log after a snapshot at `at`.
-    pub fn restart(&mut self, at: Position) {
+    pub(crate) fn restart(&mut self, at: Position) {
         self.terms = Terms::new(at);
         self.spans.clear();
         self.entries.clear();

@@ -36,7 +36,7 @@ const SHORTEST_BLOCKS: u64 = 7;
 
 /// A batch that a header or a descriptor in the file describes.
 #[derive(Clone, Debug)]
-pub struct Found {
+pub(crate) struct Found {
     /// The batch's header from the data area, or else its descriptor from the directory.
     pub header: Header,
     /// Its state in the data area; never `Absent`.
@@ -67,7 +67,7 @@ impl Found {
 }
 
 #[derive(Debug)]
-pub struct Scan {
+pub(crate) struct Scan {
     pub file: FileName,
     /// The number in the file's name.
     pub sequence: u64,
@@ -87,7 +87,7 @@ pub struct Scan {
 
 /// Reads a file into `bytes`, a buffer that is reused for each file. Entries at or below `after`
 /// are verified, but not kept.
-pub fn scan(
+pub(crate) fn scan(
     disk: &dyn Disk,
     (file, len): (FileName, u64),
     identity: &WalIdentity,
@@ -112,7 +112,7 @@ pub fn scan(
 }
 
 /// Like [`scan`], but treats all unreadable blocks as zeros, and accepts any length.
-pub fn scan_damaged(
+pub(crate) fn scan_damaged(
     disk: &dyn Disk,
     (file, len): (FileName, u64),
     identity: &WalIdentity,
@@ -156,7 +156,7 @@ fn read_whole(disk: &dyn Disk, file: &FileName, data: u64, bytes: &mut [u8]) -> 
 
 /// Reads only the header and the directory of a file. Lists the batches in the directory without
 /// verifying them in the data area. `None` if these parts cannot be read, or if there is no header.
-pub fn survey(
+pub(crate) fn survey(
     disk: &dyn Disk,
     (file, len): (FileName, u64),
     identity: &WalIdentity,
@@ -310,7 +310,7 @@ impl Scan {
 
     /// Whether a batch's descriptor was written. A directory block is written with the batch that
     /// fills it.
-    pub fn has_described(&self, number: u64) -> bool {
+    pub(crate) fn has_described(&self, number: u64) -> bool {
         let first = self.head.as_ref().map_or(0, |head| head.first_number);
         let nth = number - first;
         let last = nth - nth % (LANES * SLOTS) + LANES * (SLOTS - 1) + nth % LANES;
@@ -321,7 +321,7 @@ impl Scan {
     /// and so has the newest batch that fills no directory block. An unfinished segment looks the
     /// same if its last batch completes a group of descriptors, or is one of the three before that
     /// and a recovery has just written the other descriptors.
-    pub fn may_have_ended(&self) -> bool {
+    pub(crate) fn may_have_ended(&self) -> bool {
         let first = self.head.as_ref().map_or(0, |head| head.first_number);
         let fills_block = |number: u64| (number - first) % (LANES * SLOTS) >= LANES * (SLOTS - 1);
         let mut newest = self.found.iter().rev();
@@ -331,7 +331,7 @@ impl Scan {
     }
 
     /// The number of batches since the file was last reused, and the offset where they end.
-    pub fn extent(&self) -> (u64, u64) {
+    pub(crate) fn extent(&self) -> (u64, u64) {
         let first = self.head.as_ref().map_or(0, |head| head.first_number);
         let last = self.found.values().next_back().map(|found| &found.header);
         last.map_or((0, self.geometry.data), |last| {
@@ -340,7 +340,7 @@ impl Scan {
     }
 
     /// All intact descriptors in the directory, including those from earlier uses of the file.
-    pub fn descriptors(&self) -> Vec<Slot> {
+    pub(crate) fn descriptors(&self) -> Vec<Slot> {
         let slots = self.directory.chunks_exact(HEADER).enumerate();
         slots
             .filter_map(|(nth, bytes)| {
@@ -350,13 +350,13 @@ impl Scan {
     }
 
     /// The offset of the `nth` batch's descriptor in `directory`.
-    pub fn slot(&self, nth: u64) -> usize {
+    pub(crate) fn slot(&self, nth: u64) -> usize {
         let (block, within) = self.geometry.slot(nth);
         usize::try_from(block).expect("the directory fits the memory") - 2 * BLOCK + within
     }
 }
 
-pub struct Slot {
+pub(crate) struct Slot {
     /// Its offset in the directory.
     pub at: usize,
     pub header: Header,

@@ -24,7 +24,7 @@ use super::scan::{Found, Scan};
 use crate::wal::batch::{Header, header_crc};
 
 /// Selects the files that need not be read completely, keyed by the number in their names.
-pub fn settled(mut surveys: Vec<Scan>, after: Index) -> BTreeMap<u64, Scan> {
+pub(crate) fn settled(mut surveys: Vec<Scan>, after: Index) -> BTreeMap<u64, Scan> {
     surveys.sort_by_key(|scan| scan.head.as_ref().map(|head| head.first_number));
     let marks = surveys.iter().flat_map(|scan| scan.found.values());
     let proven = marks.map(|found| found.header.watermark).max().unwrap_or(0);

@@ -25,7 +25,7 @@ use crate::wal::segment::FOLDER;
 const PIECE_BYTES: u64 = 256 << 10;
 
 #[derive(Debug)]
-pub struct Reserve {
+pub(crate) struct Reserve {
     /// The size of the file, in bytes; 0 if the log keeps no reserve.
     bytes: u64,
     state: State,
@@ -45,13 +45,13 @@ enum State {
 }
 
 impl Reserve {
-    pub fn new(bytes: u64) -> Reserve {
+    pub(crate) fn new(bytes: u64) -> Reserve {
         Reserve { bytes, state: State::Missing }
     }
 
     /// Call this for an existing file with the reserve's name. Adopts the file if it has the right
     /// length, and returns whether it did.
-    pub fn find(&mut self, len: u64) -> bool {
+    pub(crate) fn find(&mut self, len: u64) -> bool {
         let found = self.bytes > 0 && len == self.bytes;
         if found {
             self.state = State::Ready;
@@ -59,7 +59,7 @@ impl Reserve {
         found
     }
 
-    pub fn file() -> FileName {
+    pub(crate) fn file() -> FileName {
         FileName::new(FOLDER, "reserve")
     }
 
@@ -68,12 +68,12 @@ impl Reserve {
     }
 
     /// Whether the reserve is complete, or not needed.
-    pub fn is_whole(&self) -> bool {
+    pub(crate) fn is_whole(&self) -> bool {
         self.bytes == 0 || self.state == State::Ready
     }
 
     /// Begins to create the reserve file, unless it exists, is being created, or the disk is full.
-    pub fn make(&mut self) -> Option<DiskOp> {
+    pub(crate) fn make(&mut self) -> Option<DiskOp> {
         if self.bytes == 0 || self.state != State::Missing {
             return None;
         }
@@ -82,7 +82,7 @@ impl Reserve {
     }
 
     /// Handles a completed step in creating the file. Returns the next step.
-    pub fn made(&mut self) -> Option<DiskOp> {
+    pub(crate) fn made(&mut self) -> Option<DiskOp> {
         let (next, op) = match self.state {
             State::Creating => (State::Filling, Some(noise(self.bytes))),
             State::Filling => {
@@ -96,13 +96,13 @@ impl Reserve {
     }
 
     /// Handles a failure to make the file. Returns the operation that removes the unfinished file.
-    pub fn give_up(&mut self) -> DiskOp {
+    pub(crate) fn give_up(&mut self) -> DiskOp {
         self.state = State::Removing;
         DiskOp::Remove { file: Reserve::unfinished() }
     }
 
     /// Returns the operation that removes the file, if it is complete.
-    pub fn release(&mut self) -> Option<DiskOp> {
+    pub(crate) fn release(&mut self) -> Option<DiskOp> {
         let ready = self.state == State::Ready;
         ready.then(|| {
             self.state = State::Removing;
@@ -110,12 +110,12 @@ impl Reserve {
         })
     }
 
-    pub fn released(&mut self) {
+    pub(crate) fn released(&mut self) {
         self.state = State::Refused;
     }
 
     /// Allows another attempt to create the file.
-    pub fn retry(&mut self) {
+    pub(crate) fn retry(&mut self) {
         if self.state == State::Refused {
             self.state = State::Missing;
         }

@@ -19,7 +19,7 @@ use crate::wal::{RecoveredLog, Wal, WalIdentity, WalOptions};
 /// The unit that a disk writes as a whole, in bytes.
 const SECTOR: usize = 512;
 
-pub fn identity(incarnation: u64) -> WalIdentity {
+pub(super) fn identity(incarnation: u64) -> WalIdentity {
     WalIdentity {
         cluster: ClusterId(0xc1),
         member: MemberId(0x1),
@@ -28,34 +28,34 @@ pub fn identity(incarnation: u64) -> WalIdentity {
     }
 }
 
-pub fn entry(index: u64, term: u64, len: usize) -> Entry {
+pub(super) fn entry(index: u64, term: u64, len: usize) -> Entry {
     let name = [index.to_le_bytes(), term.to_le_bytes()].concat();
     let at = Position::new(index, term);
     Entry { at, kind: EntryKind::Normal, data: name.into_iter().cycle().take(len).collect() }
 }
 
-pub fn hard_state(term: u64, vote: u64, commit: u64) -> HardState {
+pub(super) fn hard_state(term: u64, vote: u64, commit: u64) -> HardState {
     let vote = Some(vote).filter(|vote| *vote != 0).map(MemberId);
     HardState { term: Term(term), vote, commit: Index(commit) }
 }
 
-pub fn snapshot(at: Position) -> SnapshotMeta {
+pub(super) fn snapshot(at: Position) -> SnapshotMeta {
     SnapshotMeta { at, voters: Vec::new(), learners: Vec::new() }
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct State {
+pub(super) struct State {
     pub base: u64,
     pub entries: BTreeMap<u64, Entry>,
     pub hard_state: HardState,
 }
 
 impl State {
-    pub fn last(&self) -> u64 {
+    pub(super) fn last(&self) -> u64 {
         self.entries.keys().next_back().copied().unwrap_or(self.base)
     }
 
-    pub fn take(&mut self, append: &Append) {
+    pub(super) fn take(&mut self, append: &Append) {
         if let Some(first) = append.entries.first() {
             self.entries.split_off(&first.at.index.0);
         }
@@ -64,7 +64,7 @@ impl State {
     }
 
     /// The result that recovery must return for this state.
-    pub fn expected(&self, after: u64) -> (Vec<Entry>, HardState) {
+    pub(super) fn expected(&self, after: u64) -> (Vec<Entry>, HardState) {
         let entries = self.entries.range(after + 1..).map(|(_, entry)| entry.clone()).collect();
         let mut hard_state = self.hard_state;
         hard_state.commit = Index(hard_state.commit.0.min(self.last()).max(after));
@@ -72,7 +72,7 @@ impl State {
     }
 }
 
-pub struct World {
+pub(super) struct World {
     pub disk: MemoryDisk,
     pub wal: Wal,
     pub options: WalOptions,
@@ -84,15 +84,15 @@ pub struct World {
 }
 
 impl World {
-    pub fn new(segment_bytes: u64, depth: usize) -> World {
+    pub(super) fn new(segment_bytes: u64, depth: usize) -> World {
         World::on(MemoryDisk::new(), segment_bytes, depth)
     }
 
-    pub fn on(disk: MemoryDisk, segment_bytes: u64, depth: usize) -> World {
+    pub(super) fn on(disk: MemoryDisk, segment_bytes: u64, depth: usize) -> World {
         World::growing(disk, segment_bytes..=segment_bytes, depth)
     }
 
-    pub fn growing(disk: MemoryDisk, lengths: RangeInclusive<u64>, depth: usize) -> World {
+    pub(super) fn growing(disk: MemoryDisk, lengths: RangeInclusive<u64>, depth: usize) -> World {
         let (first_segment_bytes, segment_bytes) = lengths.into_inner();
         let reserve_bytes = if disk.overwrites_need_room() { 16 << 10 } else { 0 };
         let options = WalOptions {
@@ -108,11 +108,11 @@ impl World {
         World { disk, wal, options, waiting, states, after, incarnation: 1 }
     }
 
-    pub fn state(&self) -> &State {
+    pub(super) fn state(&self) -> &State {
         self.states.last().expect("there is the empty one")
     }
 
-    pub fn append(&mut self, entries: Vec<Entry>, hard_state: HardState) {
+    pub(super) fn append(&mut self, entries: Vec<Entry>, hard_state: HardState) {
         let append = Append { seq: self.wal.next_seq(), hard_state, entries };
         let mut state = self.state().clone();
         state.take(&append);
@@ -121,7 +121,7 @@ impl World {
         assert_eq!(self.states.len() as u64, self.wal.next_seq().0);
     }
 
-    pub fn perform(&mut self, at: usize) {
+    pub(super) fn perform(&mut self, at: usize) {
         let (token, op) = self.waiting.swap_remove(at);
         let result = self.disk.perform(op);
         let before = self.wal.synced();
@@ -130,7 +130,7 @@ impl World {
         assert_eq!(synced.unwrap_or(before), self.wal.synced());
     }
 
-    pub fn perform_all(&mut self) {
+    pub(super) fn perform_all(&mut self) {
         while !self.waiting.is_empty() {
             self.perform(0);
         }
@@ -138,7 +138,7 @@ impl World {
     }
 
     /// The disk as a crash might leave it.
-    pub fn torn_image(&self, rng: &mut Rng) -> Image {
+    pub(crate) fn torn_image(&self, rng: &mut Rng) -> Image {
         let disk = MemoryDisk::from_image(self.disk.image());
         for (_, op) in &self.waiting {
             match op {
@@ -169,11 +169,11 @@ impl World {
         disk.image()
     }
 
-    pub fn restart(&mut self, image: Image) -> RecoveredLog {
+    pub(super) fn restart(&mut self, image: Image) -> RecoveredLog {
         self.try_restart(image).unwrap_or_else(|fault| panic!("{fault}"))
     }
 
-    pub fn try_restart(&mut self, image: Image) -> Result<RecoveredLog, Fault> {
+    pub(crate) fn try_restart(&mut self, image: Image) -> Result<RecoveredLog, Fault> {
         self.incarnation += 1;
         let capacity = self.disk.space().expect("is known").total;
         let disk = MemoryDisk::from_image(image);
@@ -191,7 +191,7 @@ impl World {
 
     /// Restarts the log from an image, and compares it with the model. Everything that was synced
     /// must be there, and the log must be in the state after some append.
-    pub fn restart_checked(&mut self, image: Image) -> RecoveredLog {
+    pub(crate) fn restart_checked(&mut self, image: Image) -> RecoveredLog {
         let synced = self.wal.synced().0;
         let log = self.restart(image);
         let seq = log.last_seq.0;

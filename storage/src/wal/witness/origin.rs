@@ -34,12 +34,12 @@ pub(in crate::wal) struct Origin {
 }
 
 impl Origin {
-    pub fn files_on(disk: &dyn Disk) -> Option<[FileId; 2]> {
+    pub(crate) fn files_on(disk: &dyn Disk) -> Option<[FileId; 2]> {
         Some([disk.file_id(&Witness::file())?, disk.file_id(&Superblock::file())?])
     }
 
     /// Whether the ids of both files have changed. A repair, or restoring an older log, changes only one.
-    pub fn is_moved(&self, found: Option<[FileId; 2]>) -> bool {
+    pub(crate) fn is_moved(&self, found: Option<[FileId; 2]>) -> bool {
         let differ = |(noted, found): ([FileId; 2], [FileId; 2])| {
             noted.into_iter().zip(found).all(|(noted, found)| noted.differs(found))
         };
@@ -48,7 +48,7 @@ impl Origin {
 
     /// Whether the files that were `found` may be outdated. The copy of a stopped member has the same
     /// bytes as a directory that was only moved, so it does not count.
-    pub fn are_outdated(&self, found: Option<[FileId; 2]>) -> bool {
+    pub(crate) fn are_outdated(&self, found: Option<[FileId; 2]>) -> bool {
         self.may_be_outdated || self.is_moved(found) && !self.is_stopped
     }
 

@@ -47,7 +47,7 @@ pub(super) struct Backlog {
 
 impl Backlog {
     /// Does the next job that is still wanted, and returns its results. `None` if there is none.
-    pub fn work(
+    pub(super) fn work(
         &mut self,
         orders: &Receiver<(u64, Work)>,
         is_wanted: impl Fn(&u64) -> bool,
@@ -69,7 +69,7 @@ impl Backlog {
         }
     }
 
-    pub fn add(&mut self, (number, work): (u64, Work)) {
+    pub(super) fn add(&mut self, (number, work): (u64, Work)) {
         let (user, key, cost) = match &work {
             Work::Sign { .. } => (User::Signatures, Key::Own(number), SIGNATURE_COST),
             Work::Hash { .. } => (User::NewPasswords, Key::Own(number), HASH_COST),

@@ -39,7 +39,7 @@ pub(super) struct Opening<'a> {
 
 impl Opening<'_> {
     /// Opens the state and the log. `check` may refuse the state before the log is touched.
-    pub fn open(
+    pub(super) fn open(
         mut self,
         options: &EngineOptions,
         check: impl FnOnce(&Engine) -> Result<(), Fault>,

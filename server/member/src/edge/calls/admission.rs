@@ -139,7 +139,7 @@ pub(super) struct Admission {
 }
 
 impl Admission {
-    pub fn new(limits: &Limits, memory: &WriteMemory) -> Admission {
+    pub(super) fn new(limits: &Limits, memory: &WriteMemory) -> Admission {
         Admission {
             waiting: FairQueue::default(),
             tickets: BTreeMap::new(),
@@ -162,7 +162,7 @@ impl Admission {
     }
 
     /// Decides whether a new write is sent, waits or is refused (laws 1, 2 and 5).
-    pub fn decide(&mut self, now: Instant, write: Write) -> Decision {
+    pub(super) fn decide(&mut self, now: Instant, write: Write) -> Decision {
         let cost = write.cost;
         if self.has_room() && self.waiting.is_empty() {
             return Decision::Send(write, Charge { cost, since: now, reserved_by: None });
@@ -189,7 +189,7 @@ impl Admission {
     }
 
     /// Takes the next waiting write, if the window has room for it (law 3).
-    pub fn next(&mut self, now: Instant) -> Option<(Write, Charge)> {
+    pub(super) fn next(&mut self, now: Instant) -> Option<(Write, Charge)> {
         let waiting = self.has_room().then(|| self.waiting.pop())??;
         self.delays.waited += now.since(waiting.since);
         let write = self.left(waiting);
@@ -198,7 +198,7 @@ impl Admission {
     }
 
     /// Notes that a write was sent as the request with this number.
-    pub fn sent(&mut self, number: u64, charge: Charge) {
+    pub(super) fn sent(&mut self, number: u64, charge: Charge) {
         self.is_alone = self.in_flight.is_empty() && charge.cost <= FLOW_RESERVE;
         if charge.reserved_by.is_none() {
             self.window_used += charge.cost;
@@ -207,7 +207,7 @@ impl Admission {
     }
 
     /// Notes that a request was answered or given up. The request need not be a write.
-    pub fn ended(&mut self, now: Instant, number: u64, has_succeeded: bool) {
+    pub(super) fn ended(&mut self, now: Instant, number: u64, has_succeeded: bool) {
         let Some(Charge { cost, since, reserved_by }) = self.in_flight.remove(number) else {
             return;
         };
@@ -223,7 +223,7 @@ impl Admission {
     }
 
     /// Takes the time and the node's newest status (laws 4, 6 and 8).
-    pub fn observe(&mut self, now: Instant, status: &Status) {
+    pub(super) fn observe(&mut self, now: Instant, status: &Status) {
         while let Some((number, _)) = self.next_lapse().filter(|(_, at)| *at <= now) {
             self.ended(now, number, false);
         }
@@ -235,14 +235,14 @@ impl Admission {
     }
 
     /// Takes out a write that has waited too long (law 5).
-    pub fn take_late(&mut self, now: Instant) -> Option<StreamId> {
+    pub(crate) fn take_late(&mut self, now: Instant) -> Option<StreamId> {
         let (ticket, _) = self.waiting.oldest().filter(|(_, it)| it.since + self.timeout <= now)?;
         let waiting = self.waiting.remove(ticket)?;
         self.delays.refused_writes += 1;
         Some(self.left(waiting).call)
     }
 
-    pub fn forget(&mut self, cancelled: &BTreeSet<StreamId>) {
+    pub(super) fn forget(&mut self, cancelled: &BTreeSet<StreamId>) {
         for call in cancelled {
             let ticket = self.tickets.get(call);
             if let Some(waiting) = ticket.and_then(|ticket| self.waiting.remove(*ticket)) {
@@ -253,7 +253,7 @@ impl Admission {
 
     /// The next time at which a waiting write can be sent or must be refused, even without a driver
     /// reply.
-    pub fn deadline(&self) -> Instant {
+    pub(super) fn deadline(&self) -> Instant {
         match self.waiting.oldest() {
             None => Instant::NEVER,
             Some(_) if self.has_room() => Instant(0),
@@ -267,12 +267,12 @@ impl Admission {
         }
     }
 
-    pub fn has_waiting(&self) -> bool {
+    pub(crate) fn has_waiting(&self) -> bool {
         !self.waiting.is_empty()
     }
 
     /// The counters, and the flows that wait now.
-    pub fn delays(&self) -> Delays {
+    pub(super) fn delays(&self) -> Delays {
         let flows = self.waiting.flows().map(|(connection, flow, writes)| WaitingFlow {
             client: connection.client,
             prefix: flow.prefix.clone(),

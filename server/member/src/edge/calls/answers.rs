@@ -11,15 +11,15 @@ use holdfast_net::call::StreamId;
 pub(in crate::edge) struct Answers(Vec<(StreamId, Answered)>);
 
 impl Answers {
-    pub fn push(&mut self, call: StreamId, answered: Answered) {
+    pub(crate) fn push(&mut self, call: StreamId, answered: Answered) {
         self.0.push((call, answered));
     }
 
-    pub fn answer(&mut self, call: StreamId, header: Header, body: AnswerBody) {
+    pub(crate) fn answer(&mut self, call: StreamId, header: Header, body: AnswerBody) {
         self.push(call, Ok(Answer { header, body }));
     }
 
-    pub fn refuse(&mut self, call: StreamId, rejection: Rejection) {
+    pub(crate) fn refuse(&mut self, call: StreamId, rejection: Rejection) {
         self.push(call, Err(rejection));
     }
 

@@ -40,7 +40,7 @@ pub(in crate::edge) struct Continuation<'a> {
 
 impl<'a> Continuation<'a> {
     /// Removes the cancelled calls, and returns the handler for the others.
-    pub fn new(
+    pub(crate) fn new(
         intake: Intake<'a>,
         watches: &'a mut Watches,
         compactor: &'a mut AutoCompactor,
@@ -52,7 +52,7 @@ impl<'a> Continuation<'a> {
 
     /// Sends the deferred requests and the admitted writes, continues the calls whose password jobs
     /// are done, and asks one read index for all gathered reads.
-    pub fn flush(&mut self, inbox: &mut Vec<DriverInput>) {
+    pub(crate) fn flush(&mut self, inbox: &mut Vec<DriverInput>) {
         let intake = &mut self.intake;
         intake.calls.requests.send_deferred(inbox);
         let now = intake.state.now();
@@ -70,7 +70,7 @@ impl<'a> Continuation<'a> {
         intake.calls.requests.send_gathered(inbox);
     }
 
-    pub fn replied(&mut self, id: RequestId, result: Result<Response, Rejection>) {
+    pub(crate) fn replied(&mut self, id: RequestId, result: Result<Response, Rejection>) {
         let request = self.intake.calls.requests.take(id.sequence);
         let Some(OpenRequest { deadline, purpose }) = request else { return };
         let state = self.intake.state;
@@ -113,13 +113,13 @@ impl<'a> Continuation<'a> {
 
     /// Answers the gathered reads of single keys, before a new snapshot replaces the one in which
     /// their permissions were checked.
-    pub fn answer_points(&mut self) {
+    pub(crate) fn answer_points(&mut self) {
         let Calls { reads, answers, .. } = self.intake.calls;
         reads.answer_points(self.intake.state.source(), answers);
     }
 
     /// Continues the calls for which the member's state is new enough.
-    pub fn resume_ready(&mut self) {
+    pub(crate) fn resume_ready(&mut self) {
         for until in self.intake.calls.waits.take_ready(self.intake.state) {
             self.resume(until);
         }
@@ -127,7 +127,7 @@ impl<'a> Continuation<'a> {
 
     /// Ends the waits that have taken too long, continues the reads under way, and moves the
     /// complete answers to `out`.
-    pub fn take_answers(&mut self, now: Instant, out: &mut Vec<(StreamId, Answered)>) {
+    pub(crate) fn take_answers(&mut self, now: Instant, out: &mut Vec<(StreamId, Answered)>) {
         self.expire(now);
         let Calls { reads, answers, .. } = self.intake.calls;
         reads.work(self.intake.state.source(), self.intake.access, answers);

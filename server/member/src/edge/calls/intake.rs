@@ -42,7 +42,7 @@ pub(in crate::edge) struct Intake<'a> {
 
 impl Intake<'_> {
     /// Takes a query. It waits if this member has not applied the entry that assigns its token.
-    pub fn ask(&mut self, asked: CallQuery, inbox: &mut Vec<DriverInput>) {
+    pub(crate) fn ask(&mut self, asked: CallQuery, inbox: &mut Vec<DriverInput>) {
         match self.awaited_entry(&asked.by) {
             Some(entry) => {
                 let call = Unidentified::Ask(Box::new(asked), self.arrival.message_bytes);
@@ -56,7 +56,7 @@ impl Intake<'_> {
     ///
     /// # Errors
     /// The request would have to wait behind others, and too many wait already.
-    pub fn hold_watch(
+    pub(crate) fn hold_watch(
         &mut self,
         stream: WatchStreamId,
         request: WatchRequest,
@@ -209,7 +209,7 @@ impl Intake<'_> {
     }
 
     /// Passes a write to the driver without admission, even if the edge has too many calls.
-    pub fn write_at_once(&mut self, asked: CallQuery, inbox: &mut Vec<DriverInput>) {
+    pub(crate) fn write_at_once(&mut self, asked: CallQuery, inbox: &mut Vec<DriverInput>) {
         let op = match asked.query {
             Query::Txn(txn) => Op::Txn(txn),
             Query::Write(write) => self.calls.requests.op(write, self.config),

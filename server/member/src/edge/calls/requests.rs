@@ -137,7 +137,7 @@ impl Requests {
     }
 
     /// Adds a request to `inbox`, after the deferred inputs (law 1).
-    pub fn send(
+    pub(crate) fn send(
         &mut self,
         identity: Identity,
         ask: Ask,
@@ -153,22 +153,27 @@ impl Requests {
     }
 
     /// Sends a request whose reply nobody waits for.
-    pub fn send_unawaited(&mut self, identity: Identity, ask: Ask, inbox: &mut Vec<DriverInput>) {
+    pub(crate) fn send_unawaited(
+        &mut self,
+        identity: Identity,
+        ask: Ask,
+        inbox: &mut Vec<DriverInput>,
+    ) {
         self.send(identity, ask, RequestPurpose::Reads(Vec::new()), inbox);
     }
 
     /// Keeps an input for the driver until an inbox is available.
-    pub fn defer(&mut self, input: DriverInput) {
+    pub(crate) fn defer(&mut self, input: DriverInput) {
         self.deferred.push(input);
     }
 
     /// Hands out the deferred inputs for use as an inbox. [`Requests::return_deferred`] must follow.
-    pub fn lend_deferred(&mut self) -> Vec<DriverInput> {
+    pub(crate) fn lend_deferred(&mut self) -> Vec<DriverInput> {
         std::mem::take(&mut self.deferred)
     }
 
     /// Takes back the inbox of [`Requests::lend_deferred`], with the inputs that were added.
-    pub fn return_deferred(&mut self, inbox: Vec<DriverInput>) {
+    pub(crate) fn return_deferred(&mut self, inbox: Vec<DriverInput>) {
         self.deferred = inbox;
     }
 
@@ -235,7 +240,7 @@ impl Requests {
     }
 
     /// The timings of a call's last answered request.
-    pub fn times_of(&self, call: StreamId) -> Option<ConsensusTimes> {
+    pub(crate) fn times_of(&self, call: StreamId) -> Option<ConsensusTimes> {
         let (noted, times) = (*self.times.get(call.place() % TIMES_MAX)?)?;
         (noted == call).then_some(times)
     }
@@ -281,7 +286,7 @@ impl Requests {
         self.open.len()
     }
 
-    pub fn reads(&self) -> usize {
+    pub(crate) fn reads(&self) -> usize {
         self.gathered.len() + self.indexing
     }
 
@@ -290,15 +295,15 @@ impl Requests {
         !self.gathered.is_empty() || !self.deferred.is_empty()
     }
 
-    pub fn call_of(&self, id: RequestId) -> Option<StreamId> {
+    pub(crate) fn call_of(&self, id: RequestId) -> Option<StreamId> {
         self.open.get(id.sequence)?.purpose.call()
     }
 
-    pub fn last(&self) -> RequestId {
+    pub(crate) fn last(&self) -> RequestId {
         self.last
     }
 
-    pub fn indexes(&self) -> IndexCounts {
+    pub(crate) fn indexes(&self) -> IndexCounts {
         self.indexes
     }
 }

@@ -60,7 +60,7 @@ pub(super) enum Unidentified {
 }
 
 impl Until {
-    pub fn is_met(&self, state: &MemberState) -> bool {
+    pub(crate) fn is_met(&self, state: &MemberState) -> bool {
         match self {
             Until::TokenAssigned(entry, _)
             | Until::LeaseApplied { applied: entry, .. }
@@ -105,7 +105,7 @@ pub(super) struct Waits {
 }
 
 impl Waits {
-    pub fn new(config: &EdgeConfig) -> Waits {
+    pub(super) fn new(config: &EdgeConfig) -> Waits {
         Waits {
             waits: Vec::new(),
             token_timeout: config.limits.request_timeout,
@@ -113,28 +113,28 @@ impl Waits {
         }
     }
 
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.waits.len()
     }
 
-    pub fn push(&mut self, deadline: Instant, until: Until) {
+    pub(super) fn push(&mut self, deadline: Instant, until: Until) {
         self.waits.push(Wait { deadline, until });
     }
 
     /// Lets a call wait for the entry that assigns its token (law 2).
-    pub fn await_token(&mut self, now: Instant, entry: Index, call: Unidentified) {
+    pub(crate) fn await_token(&mut self, now: Instant, entry: Index, call: Unidentified) {
         self.push(now + self.token_timeout, Until::TokenAssigned(entry, call));
     }
 
     /// Whether one more call may wait for its token (law 4).
-    pub fn has_room_for_token(&self) -> bool {
+    pub(crate) fn has_room_for_token(&self) -> bool {
         let waiting =
             self.waits.iter().filter(|wait| matches!(wait.until, Until::TokenAssigned(..)));
         waiting.count() < self.token_waits_max
     }
 
     /// The entry that an earlier request of this watch stream waits for (law 3).
-    pub fn entry_of_stream(&self, stream: WatchStreamId) -> Option<Index> {
+    pub(crate) fn entry_of_stream(&self, stream: WatchStreamId) -> Option<Index> {
         self.waits.iter().find_map(|wait| match wait.until {
             Until::TokenAssigned(entry, Unidentified::Watch(waiting, ..)) if waiting == stream => {
                 Some(entry)
@@ -143,27 +143,27 @@ impl Waits {
         })
     }
 
-    pub fn awaits_entry(&self) -> bool {
+    pub(crate) fn awaits_entry(&self) -> bool {
         self.waits.iter().any(|wait| wait.until.entry().is_some())
     }
 
-    pub fn take_ready(&mut self, state: &MemberState) -> Vec<Until> {
+    pub(super) fn take_ready(&mut self, state: &MemberState) -> Vec<Until> {
         let ready = self.waits.extract_if(.., |wait| wait.until.is_met(state));
         ready.map(|wait| wait.until).collect()
     }
 
-    pub fn take_late(&mut self, now: Instant) -> Vec<Until> {
+    pub(crate) fn take_late(&mut self, now: Instant) -> Vec<Until> {
         let late = self.waits.extract_if(.., |wait| wait.deadline <= now);
         late.map(|wait| wait.until).collect()
     }
 
     /// The time at which the next call times out.
-    pub fn deadline(&self) -> Instant {
+    pub(super) fn deadline(&self) -> Instant {
         self.waits.iter().map(|wait| wait.deadline).min().unwrap_or(Instant::NEVER)
     }
 
     /// Removes cancelled calls. A call that waits for an entry leaves a placeholder.
-    pub fn forget(&mut self, cancelled: &BTreeSet<StreamId>) {
+    pub(super) fn forget(&mut self, cancelled: &BTreeSet<StreamId>) {
         self.waits.retain_mut(|Wait { until, .. }| {
             let is_cancelled = until.call().is_some_and(|call| cancelled.contains(&call));
             match until.entry() {

@@ -20,11 +20,11 @@ pub(in crate::edge) struct AutoCompactor {
 }
 
 impl AutoCompactor {
-    pub fn new(rule: Option<AutoCompaction>) -> AutoCompactor {
+    pub(crate) fn new(rule: Option<AutoCompaction>) -> AutoCompactor {
         AutoCompactor { rule, compactor: None }
     }
 
-    pub fn run(
+    pub(crate) fn run(
         &mut self,
         state: &MemberState,
         requests: &mut Requests,
@@ -41,13 +41,13 @@ impl AutoCompactor {
 
     /// Takes the result of an automatic compaction. A revision that is compacted already counts as
     /// a success.
-    pub fn replied(&mut self, now: Instant, result: &Result<Response, Rejection>) {
+    pub(crate) fn replied(&mut self, now: Instant, result: &Result<Response, Rejection>) {
         if let Some(compactor) = &mut self.compactor {
             compactor.done(now, matches!(result, Ok(_) | Err(Rejection::Compacted)));
         }
     }
 
-    pub fn deadline(&self) -> Instant {
+    pub(crate) fn deadline(&self) -> Instant {
         self.compactor.as_ref().map_or(Instant::NEVER, Compactor::deadline)
     }
 }

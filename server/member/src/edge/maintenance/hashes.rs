@@ -64,13 +64,19 @@ pub(in crate::edge) struct HashSlice {
 }
 
 impl CompactionHasher {
-    pub fn new(shared: CompactionHashes, are_compared: bool) -> CompactionHasher {
+    pub(crate) fn new(shared: CompactionHashes, are_compared: bool) -> CompactionHasher {
         let (jobs, resume_at) = (VecDeque::new(), Instant(0));
         CompactionHasher { shared, are_compared, jobs, submitted: None, resume_at }
     }
 
     /// Starts hashing for a compaction from `before` to `revision`. `state` was published with it.
-    pub fn begin(&mut self, now: Instant, state: Snapshot, revision: Revision, before: Revision) {
+    pub(crate) fn begin(
+        &mut self,
+        now: Instant,
+        state: Snapshot,
+        revision: Revision,
+        before: Revision,
+    ) {
         self.limit(now);
         if self.jobs.len() == CompactionHashes::MAX {
             self.jobs.pop_front();
@@ -79,7 +85,7 @@ impl CompactionHasher {
         self.jobs.push_back(Job { revision, hash, give_up_at: Instant::NEVER });
     }
 
-    pub fn deadline(&self) -> Instant {
+    pub(crate) fn deadline(&self) -> Instant {
         match self.jobs.is_empty() || self.submitted.is_some() {
             true => Instant::NEVER,
             false => self.resume_at,
@@ -87,7 +93,7 @@ impl CompactionHasher {
     }
 
     /// The next slice of a hash for the readers, if one is due.
-    pub fn next_slice(&mut self, now: Instant, newest: &Snapshot) -> Option<Box<HashSlice>> {
+    pub(crate) fn next_slice(&mut self, now: Instant, newest: &Snapshot) -> Option<Box<HashSlice>> {
         if now < self.deadline() {
             return None;
         }
@@ -101,7 +107,7 @@ impl CompactionHasher {
     }
 
     /// Takes back a slice that the readers have computed.
-    pub fn returned(&mut self, now: Instant, slice: HashSlice) {
+    pub(crate) fn returned(&mut self, now: Instant, slice: HashSlice) {
         let took = self.submitted.take().map_or(Duration::ZERO, |submitted| now.since(submitted));
         self.resume_at = now + (took * PAUSE_FACTOR).min(PAUSE_MAX);
         // A further compaction may have displaced the job.
@@ -115,7 +121,7 @@ impl CompactionHasher {
     }
 
     /// Gives all unfinished hashes a deadline, unless the members compare these hashes (law 4).
-    pub fn limit(&mut self, now: Instant) {
+    pub(crate) fn limit(&mut self, now: Instant) {
         if !self.are_compared {
             self.jobs.iter_mut().for_each(|job| job.give_up_at = job.give_up_at.min(now + GRACE));
         }
@@ -124,7 +130,7 @@ impl CompactionHasher {
 
 impl HashSlice {
     /// Does one piece. Returns true when the slice has ended.
-    pub fn step(&mut self, budget: &mut Budget) -> bool {
+    pub(crate) fn step(&mut self, budget: &mut Budget) -> bool {
         self.outcome = self.hash.step(budget);
         self.pieces_left -= 1;
         self.pieces_left == 0 || !matches!(self.outcome, Ok(false))

@@ -40,15 +40,15 @@ impl<T> Default for Turns<T> {
 }
 
 impl<T> Turns<T> {
-    pub fn push(&mut self, is_for_watchers: bool, read: T) {
+    pub(super) fn push(&mut self, is_for_watchers: bool, read: T) {
         self.new.push((usize::from(is_for_watchers), read));
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.new.is_empty() && self.queues.iter().all(VecDeque::is_empty)
     }
 
-    pub fn round(&mut self, step: &mut Step<'_, T>) {
+    pub(super) fn round(&mut self, step: &mut Step<'_, T>) {
         let pieces = self.new.len().clamp(1, ROUND_PIECES_MAX);
         for _ in 0..NEW_PIECES {
             let new = std::mem::take(&mut self.new).into_iter();

@@ -123,7 +123,7 @@ impl Rig {
 
     /// An edge with authentication on, and the users root (password "r") and bob (password "b").
     /// bob may read `[a, c)` and write `a`.
-    pub fn populated(auth: AuthOptions) -> Rig {
+    pub(crate) fn populated(auth: AuthOptions) -> Rig {
         let mut rig = Rig::with(auth);
         let name = |name: &str| name.to_owned();
         for (user, password) in [("root", "r"), ("bob", "b")] {
@@ -235,7 +235,7 @@ impl Rig {
         }
     }
 
-    pub fn log_in(&mut self, name: &str, password: &str) -> Result<Credential, Rejection> {
+    pub(super) fn log_in(&mut self, name: &str, password: &str) -> Result<Credential, Rejection> {
         let answer = self.ask(&Credential::None, login(name, password))?;
         let AnswerBody::Auth(AuthReply::Authenticated { token, .. }) = answer else {
             panic!("a login answers {answer:?}")

@@ -20,12 +20,12 @@ fn trusting() -> Endpoint {
 }
 
 /// The fix: a ping without an answer ends the connection.
-pub fn pinging() -> Endpoint {
+pub(crate) fn pinging() -> Endpoint {
     let pinging = trusting().http2_keep_alive_interval(Duration::from_secs(10));
     pinging.keep_alive_timeout(Duration::from_secs(5))
 }
 
-pub async fn watch(
+pub(crate) async fn watch(
     channel: Channel,
     key: &'static str,
     start_revision: i64,

@@ -37,7 +37,7 @@ pub(super) struct Flow {
 }
 
 impl Flow {
-    pub fn of(connection: ConnectionId, op: &Op) -> Flow {
+    pub(super) fn of(connection: ConnectionId, op: &Op) -> Flow {
         if connection == ConnectionId::default() {
             return Flow::default();
         }

@@ -68,16 +68,16 @@ pub(super) struct WaitingMemory {
 }
 
 impl WaitingMemory {
-    pub fn new(pools: &WriteMemory) -> WaitingMemory {
+    pub(super) fn new(pools: &WriteMemory) -> WaitingMemory {
         WaitingMemory { pools: pools.clone(), holdings: Default::default() }
     }
 
-    pub fn bytes(&self) -> u64 {
+    pub(super) fn bytes(&self) -> u64 {
         self.holdings.iter().map(Holdings::total).sum()
     }
 
     /// Takes the memory of a write. False if the write may not wait.
-    pub fn take(&mut self, connection: ConnectionId, flow: &Flow, bytes: u64) -> bool {
+    pub(super) fn take(&mut self, connection: ConnectionId, flow: &Flow, bytes: u64) -> bool {
         let (pool, holdings) = self.pool_for(bytes);
         let (wanted, most) = (pool.bytes.load(Relaxed) + bytes, pool.bytes_max);
         if wanted > most {
@@ -96,7 +96,7 @@ impl WaitingMemory {
         true
     }
 
-    pub fn give_back(&mut self, connection: ConnectionId, flow: &Flow, bytes: u64) {
+    pub(crate) fn give_back(&mut self, connection: ConnectionId, flow: &Flow, bytes: u64) {
         let (pool, holdings) = self.pool_for(bytes);
         pool.bytes.fetch_sub(bytes, Relaxed);
         if holdings.remove(connection, flow, bytes) {
@@ -126,18 +126,18 @@ pub(super) struct Held {
 }
 
 impl Holdings {
-    pub fn total(&self) -> u64 {
+    pub(super) fn total(&self) -> u64 {
         self.total
     }
 
-    pub fn held(&self, connection: ConnectionId, flow: &Flow) -> Held {
+    pub(super) fn held(&self, connection: ConnectionId, flow: &Flow) -> Held {
         let Some((sum, flows)) = self.connections.get(&connection) else { return Held::default() };
         let by_flow = flows.get(flow).copied().unwrap_or(0);
         Held { by_connection: *sum, by_flow, flows: flows.len() as u64 }
     }
 
     /// Returns whether the connection has held nothing before.
-    pub fn add(&mut self, connection: ConnectionId, flow: &Flow, amount: u64) -> bool {
+    pub(super) fn add(&mut self, connection: ConnectionId, flow: &Flow, amount: u64) -> bool {
         let (sum, flows) = self.connections.entry(connection).or_default();
         *flows.entry(flow.clone()).or_default() += amount;
         *sum += amount;
@@ -146,7 +146,7 @@ impl Holdings {
     }
 
     /// Returns whether the connection holds nothing any more.
-    pub fn remove(&mut self, connection: ConnectionId, flow: &Flow, amount: u64) -> bool {
+    pub(super) fn remove(&mut self, connection: ConnectionId, flow: &Flow, amount: u64) -> bool {
         let (sum, flows) = self.connections.get_mut(&connection).expect("it was added");
         let of_flow = flows.get_mut(flow).expect("it was added");
         *of_flow -= amount;
