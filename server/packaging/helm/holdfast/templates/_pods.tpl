@@ -47,8 +47,7 @@ securityContext:
 - --listen-metrics-urls=http://{{ .Values.listenAddress }}:2381
 - --advertise-client-urls={{ $scheme }}://$(POD_NAME).{{ $domain }}:2379
 - --initial-advertise-peer-urls={{ $scheme }}://$(POD_NAME).{{ $domain }}:2380
-{{- /* Images from before the commit 703e4054 know Holdfast's own flags only with this prefix. */}}
-- --experimental-auto-replace
+- --auto-replace
 {{- if eq $scheme "https" }}
 - --cert-file=/etc/holdfast/tls/tls.crt
 - --key-file=/etc/holdfast/tls/tls.key
@@ -70,11 +69,11 @@ securityContext:
 {{- end }}
 {{- with .Values.archive }}
 {{- if .url }}
-- {{ print "--experimental-archive-url=" .url | quote }}
-- --experimental-archive-retention={{ .retention }}
+- {{ print "--archive-url=" .url | quote }}
+- --archive-retention={{ .retention }}
 {{- end }}
 {{- if .publicKeys }}
-- --experimental-archive-keys=/etc/holdfast/archive/archive.pub
+- --archive-keys=/etc/holdfast/archive/archive.pub
 {{- end }}
 {{- end }}
 {{- if .Values.console.enabled }}
