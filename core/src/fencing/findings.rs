@@ -53,7 +53,7 @@ impl Found {
     }
 }
 
-/// The member's current problem, and the evidence that no other part of the node tracks.
+/// The gravest problem that the member has found, and the state of the reviews that look for problems.
 #[derive(Debug)]
 pub(crate) struct Findings {
     /// Describes the problem if the data directory's path no longer leads to the opened folder.

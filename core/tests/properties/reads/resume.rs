@@ -72,8 +72,8 @@ fn a_watcher_of_quiet_keys_resumes_at_the_same_cost_when_ten_times_as_far_behind
     assert!(costs[0].iter().all(|(cost, events)| *cost < 80 && *events == 14), "{costs:?}");
 }
 
-/// Each search for the watcher's changes needs a load. Enough writes arrive during that load to
-/// cause another search, so the watcher could stay behind forever.
+/// The search for the watcher's changes is too long for one poll, so it continues as an `EventLoad`.
+/// Thirty puts arrive meanwhile. If the hub searched again for these, the watcher would never catch up.
 #[test]
 fn a_watcher_gets_synced_although_writes_arrive_during_each_load() {
     let mut world = World::with_keys(200);

@@ -2,12 +2,13 @@
 //!
 //! Laws:
 //!  1. A stream ends only after its earlier renewals are answered.
-//!  2. After a refusal, further messages are ignored, as in etcd, whose handler has returned.
-//!  3. The first refusal is the stream's status. A stream that its client has half closed ends with
-//!     success, unless a renewal is refused.
+//!  2. After a refusal, the stream ignores further messages, as etcd does.
+//!  3. A stream ends with the status of its first refusal. Without a refusal, it ends with success
+//!     once the client has closed its sending side.
 //!  4. A timeout ends the stream without waiting for later renewals. They may be stuck as well, and
 //!     the client needs a new stream to keep its other leases.
-//!  5. A stream whose token was once valid and up to date goes on as its user when the token ends.
+//!  5. A stream outlasts its token. While the token is valid and up to date, each renewal records
+//!     the token's user. Later renewals run with that user's permissions.
 //!
 //! Worked example: a client renews the leases 1 and 2, and may not renew 2. It gets the answer for
 //! lease 1, then the stream ends with the refusal.
@@ -24,13 +25,14 @@ use crate::auth::{Caller, Credential};
 use crate::edge::CallQuery;
 
 pub(super) struct RenewalStream {
-    /// The credential that the stream came with.
+    /// The credential with which the client has opened the stream.
     given: Credential,
-    /// The user of `given`, as soon as it is known. Until then `given` itself.
+    /// The credential for renewals after the token has ended: the token's user (law 5). It equals
+    /// `given` until a renewal has recorded that user.
     pub by: Credential,
     unanswered: usize,
-    /// Whether the edge has refused the last renewal at once. The refusal is delivered later, like
-    /// any answer.
+    /// Whether the edge has refused the last renewal without asking the driver. The refusal reaches
+    /// [`answer`] only later, and the stream must ignore the messages in between (law 2).
     is_refused: bool,
     /// The status that ends the stream once its renewals are answered.
     ending: Option<GrpcStatus>,
@@ -64,7 +66,8 @@ pub(super) fn renew(stream: StreamId, message: &Bytes, context: &mut CallContext
     }
 }
 
-/// The credential for the next renewal (law 5). `None` if the stream takes no more.
+/// The credential for the next renewal: the token while it is valid and up to date, and then its
+/// user (law 5). `None` if the stream is ending, and ignores further messages.
 fn renewer(stream: StreamId, context: &mut CallContext) -> Option<Credential> {
     let given = state(stream, context)?.given.clone();
     let user = context.edge.current_user(&given);
@@ -95,7 +98,7 @@ pub(super) fn answer(stream: StreamId, answered: Answered, context: &mut CallCon
     }
 }
 
-/// Handles a client's half-close. Only keepalive streams react to it.
+/// The client has closed its sending side. Calls other than keepalive streams ignore that.
 pub(super) fn half_closed(stream: StreamId, context: &mut CallContext) {
     end_after_answers(stream, GrpcStatus { code: Code::Ok, message: String::new() }, context);
 }

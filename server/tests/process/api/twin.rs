@@ -65,9 +65,8 @@ async fn the_proxy_and_the_command_lines_answer_as_those_of_etcd() {
     assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
-/// Every call is recorded with an answer, and nearly every one with a refusal.
 #[test]
-fn every_call_is_recorded() {
+fn the_scripts_recorded_from_etcd_call_every_grpc_method() {
     let mut called = std::collections::BTreeSet::new();
     for path in scripts() {
         let script = Script::load(&path).unwrap_or_else(|what| panic!("{what}"));

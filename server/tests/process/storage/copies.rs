@@ -139,7 +139,7 @@ async fn a_log_that_lost_its_end_in_place_starts_only_with_the_operators_flag() 
 
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
-async fn a_backup_starts_among_later_files_and_keeps_them() {
+async fn a_backup_unpacked_over_newer_files_starts_and_sets_those_files_aside() {
     for is_in_place in [false, true] {
         let mut server = Server::start("copy-unpacked", &["--snapshot-count=5"]).await;
         write(&mut server.kv().await, 0..10).await;

@@ -204,7 +204,7 @@ async fn a_restored_log_directory_may_replace_the_former_one() {
 
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
-async fn a_member_that_is_moved_back_does_not_get_the_log_of_its_successor() {
+async fn an_old_member_folder_is_refused_while_its_wal_dir_has_the_log_of_other_data() {
     let mut server = with_wal_dir("runbook-moved-back");
     let member = server.layout.member_dir(0);
     let old = member.with_extension("old");

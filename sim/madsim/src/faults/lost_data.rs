@@ -34,8 +34,10 @@ impl Injection<'_> {
         self.return_without_promises(status, host.swap_disk(copy)).await;
     }
 
-    /// Keeps a stopped member down, because its older disk lacks the votes and entries that it had
-    /// acknowledged at `status`. The member may return once the others have committed a later entry
+    /// Lets a stopped member return with an older copy of its disk, as soon as that is safe.
+    ///
+    /// The copy lacks votes and entries that the member had acknowledged when it reported `status`.
+    /// So the member stays down until the others have committed a later entry
     /// (`core/src/raft/older_copy.rs`). If the faults end first, it gets its `newest` disk back.
     pub(super) async fn return_without_promises(&self, status: Status, newest: Arc<SimDisk>) {
         let (world, host) = (self.world, self.host);

@@ -1,7 +1,11 @@
-//! A keepalive call of the proxy at a member. The call outlasts its token, as at the member.
+//! A keepalive stream that the proxy opens to a member, to renew the leases of a client.
 //!
-//! Worked example: the leases 7 and 8 are renewed, and the member may not renew 8. The renewal of 7
-//! gets its answer. That of 8 and all later ones get the status that has ended the call.
+//! The member goes on serving an open stream after its token has expired. A new stream with that
+//! token would be refused.
+//!
+//! Worked example: the proxy renews the leases 7 and 8, and the client has no permission for 8. The
+//! member answers for 7, and ends the stream with the refusal. The renewal of 8 fails with that
+//! status, and so do all later renewals on this stream.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -33,7 +37,7 @@ struct State {
 pub(super) struct RenewalCall {
     requests: mpsc::Sender<Bytes>,
     state: Rc<RefCell<State>>,
-    /// Dropping it ends the call.
+    /// The task that reads the member's answers. Dropping it ends the call.
     _listener: JoinSet<()>,
 }
 
@@ -53,7 +57,8 @@ impl RenewalCall {
         self.state.borrow().end.is_some()
     }
 
-    /// Renews a lease. Fails at once if its last renewal is unanswered, because the member may be frozen.
+    /// Renews a lease. Fails without sending if the member has not answered the previous renewal of
+    /// this lease. The member may be frozen, and the caller can then open another call.
     pub async fn renew(&self, id: i64) -> Result<pb::LeaseKeepAliveResponse, Status> {
         let room = self.requests.reserve().await;
         let (sender, answer) = oneshot::channel();
