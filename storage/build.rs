@@ -5,7 +5,7 @@
 //! in this workspace, and the server must not have it. `holdfast-archive` and `holdfast-net` use this
 //! script, too.
 
-pub fn main() {
+pub(crate) fn main() {
     let is_set = |variable| std::env::var_os(variable).is_some();
     println!("cargo::rerun-if-env-changed=HOLDFAST_CHECKOUT");
     if is_set("CARGO_FEATURE_DEFAULT") && !is_set("HOLDFAST_CHECKOUT") {

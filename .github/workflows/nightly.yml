@@ -37,7 +37,7 @@ jobs:
       - uses: actions/checkout@08eba0b27e820071cde6df949e0beb9ba4906955 # v4.3.0
         with:
           fetch-depth: 0
-      - run: cargo run -p holdfast-jepsen -- faults --minutes 120 --earlier-commit b4cfdea6
+      - run: cargo run -p holdfast-jepsen -- faults --minutes 120 --earlier-commit 89d39a9b
       - run: cargo run -p holdfast-planted -- faults
       - if: failure()
         uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2

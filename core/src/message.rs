@@ -94,7 +94,7 @@ pub struct RaftMessage {
     /// Read-index contexts and transfer reasons.
     pub context: Bytes,
     pub priority: i64,
-    /// Identifies the sender's log by its content. `None` from a release before peer protocol 8.
+    /// Identifies the sender's log by its content. `None` from an etcd.
     pub proof: Option<Proof>,
     /// Boxed, because most messages have none, and inputs and effects are as large as a message.
     pub extension: Option<Box<Extension>>,
@@ -184,11 +184,8 @@ pub struct PeerHello {
     /// has none.
     pub birth: u64,
     /// Whether the member, as a leader, takes a proposal only in the term that the proposal names.
+    /// An etcd does not.
     pub checks_terms: bool,
-    /// Whether the member reads snapshots with change files and compressed values.
-    pub reads_changes: bool,
-    /// Whether the member keeps chunks of a snapshot that arrive while it writes an earlier one.
-    pub buffers_chunks: bool,
     /// Whether the member can apply the command that raises the revision.
     pub knows_raise: bool,
 }
@@ -263,7 +260,7 @@ pub struct ChangeRefused {
     /// The sequence number of the refused request within the asking process.
     pub sequence: u64,
     pub incarnation: Incarnation,
-    /// Why: one of [`ChangeRefused::REASONS`], or [`Rejection::Unhealthy`] since peer protocol 10.
+    /// Why: one of [`ChangeRefused::REASONS`], or [`Rejection::Unhealthy`].
     pub why: Rejection,
 }
 

@@ -131,8 +131,8 @@ pub struct Recovered {
     pub boot: Boot,
     pub losses: Losses,
     pub kept: KeptLog,
-    /// The log begins after a checkpoint, as it does after a restore. In releases before peer
-    /// protocol 5, this is the only sign of a restore.
+    /// The log begins after a checkpoint, as it does after a restore. A restore by 0.1.0 may have left
+    /// no other sign.
     pub log_began_late: bool,
     /// The births (ids of data directories) and the removed ids of a state that cannot be loaded.
     pub lost_membership: Option<Membership>,

@@ -262,10 +262,6 @@ pub trait Store: View {
     /// them.
     fn absorb(&mut self, batch: &mut Batch);
 
-    /// Bytes of the index that every checkpoint writes, however little has changed. 0 if
-    /// checkpoints write only the changed parts of the index.
-    fn index_bytes(&self) -> u64;
-
     /// Logical bytes of all stored records, including those that nobody can read any more. A
     /// checkpoint that reclaims space frees the part above
     /// [`stored_bytes`](crate::machine::stored_bytes).

@@ -141,8 +141,6 @@ impl Rig {
                     last: Position::new(choices.near(self.last().index.0), choices.near(1)),
                     birth: u64::from(choices.byte()),
                     checks_terms: true,
-                    reads_changes: true,
-                    buffers_chunks: true,
                     knows_raise: true,
                 };
                 self.give(Input::Connected { peer: peer(choices), hello });

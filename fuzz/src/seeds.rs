@@ -31,7 +31,7 @@ use holdfast_core::store::View;
 use holdfast_net::peer::encode_frame;
 use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_storage::disk::{Disk, DiskOp, Image, MemoryDisk, Token};
-use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions, Formats, Sizes};
+use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions, Sizes};
 use holdfast_storage::tree::Tree;
 use prost::Message as _;
 
@@ -318,7 +318,7 @@ pub(crate) fn engine(disk: Arc<MemoryDisk>, member: MemberId) -> Engine {
         .expect("an empty disk takes an engine")
 }
 
-/// The puts from this number on are saved in a change file and a compressed value file.
+/// The puts from this number on are saved in a change file.
 const CHANGES_FROM: u64 = 550;
 
 fn make_checkpoint(keys: u64) -> Image {
@@ -329,7 +329,6 @@ fn make_checkpoint(keys: u64) -> Image {
         if n == CHANGES_FROM {
             drop(engine.publish());
             save(&mut engine, &disk);
-            engine.set_formats(Formats::Newest);
         }
         let op = Op::Put(put(format!("/seed/{:03}", n * 7 % 400).into(), vec![n as u8; 40].into()));
         let command = Command::new(RequestId::default(), Identity::default(), op);

@@ -40,8 +40,9 @@ pub use fuzz::fuzz_peer_frame;
 pub use link::{Link, LinkError, LinkEvent, LinkOptions, LocalPeer, Refusal, Role, SendError};
 pub use member_list::{MemberList, MemberListRequest};
 
-/// The oldest and the newest protocol that this build supports. `net/PEER.md` lists what each one adds.
-pub(crate) const PROTOCOLS: (u16, u16) = (1, 12);
+/// The oldest and the newest protocol that this build supports. Each release raises the oldest
+/// to the newest of the release before it. `net/PEER.md` lists what each one adds.
+pub(crate) const PROTOCOLS: (u16, u16) = (11, 12);
 
 /// The default limit for the size of a frame.
 pub(crate) const FRAME_BYTES_MAX: usize = 64 << 20;

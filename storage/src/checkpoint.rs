@@ -23,7 +23,7 @@ use holdfast_core::message::SnapshotMeta;
 use holdfast_core::node::output::Reclaim;
 use holdfast_core::store::{Fault, View};
 
-use crate::data_files::{DataFile, Formats, Kind};
+use crate::data_files::{DataFile, Kind};
 use crate::disk::{BLOCK, Buffer, DiskOp, Done, FileName, Job};
 use crate::sizes::Sizes;
 use crate::snapshot::Snapshot;
@@ -70,13 +70,12 @@ pub(crate) struct CheckpointInput {
     pub(crate) damaged: Option<Arc<Sealed>>,
     /// The most bytes of old records that may be rewritten.
     pub(crate) rewrite_bytes: u64,
-    pub(crate) formats: Formats,
     /// Sizes of the pieces that are written.
     pub(crate) sizes: Sizes,
 }
 
 impl CheckpointInput {
-    /// The input for a member's first checkpoint, when the member does not know its peers yet.
+    /// The input for a member's first checkpoint.
     pub(crate) fn first(
         meta: SnapshotMeta,
         cluster: ClusterId,
@@ -84,8 +83,7 @@ impl CheckpointInput {
         ids: [u64; 4],
         sizes: Sizes,
     ) -> CheckpointInput {
-        let (earlier, reclaim, formats) = (None, Reclaim::Nothing, Formats::First);
-        let rewrite_bytes = 0;
+        let (earlier, reclaim, rewrite_bytes) = (None, Reclaim::Nothing, 0);
         CheckpointInput {
             meta,
             cluster,
@@ -95,13 +93,12 @@ impl CheckpointInput {
             reclaim,
             damaged: None,
             rewrite_bytes,
-            formats,
             sizes,
         }
     }
 
     fn writer(&self, id: u64) -> ValueFileWriter {
-        ValueFileWriter::new(id, self.sizes.value_block_bytes, self.formats)
+        ValueFileWriter::new(id, self.sizes.value_block_bytes)
     }
 }
 
@@ -279,15 +276,14 @@ impl State {
 
     /// Chooses the value files to merge, if any, and moves them from `value_files` into a rewrite.
     fn plan_merge(&mut self) {
-        let CheckpointInput { state, ids, rewrite_bytes, formats, sizes, damaged, .. } =
-            &self.input;
+        let CheckpointInput { state, ids, rewrite_bytes, sizes, damaged, .. } = &self.input;
         let files = &self.value_files;
         let damaged = damaged
             .as_ref()
             .and_then(|damaged| files.iter().position(|file| Arc::ptr_eq(file, damaged)));
         let is_whole =
             |group: &Range<usize>| files[group.clone()].iter().all(|file| file.gaps.is_empty());
-        let small = || merge::choose(files, *rewrite_bytes, *formats).filter(is_whole);
+        let small = || merge::choose(files, *rewrite_bytes).filter(is_whole);
         let Some(group) = damaged.map(|at| at..at + 1).or_else(small) else { return };
         if damaged.is_some_and(|at| files[at].has_no_record()) {
             return drop(self.value_files.drain(group));
@@ -410,7 +406,7 @@ pub(crate) fn write_values(
 ) -> Result<Sealed, Fault> {
     let mut output = Output::new(Kind::Values.file(id));
     order(output.create())?;
-    let writer = ValueFileWriter::new(id, sizes.value_block_bytes, Formats::First);
+    let writer = ValueFileWriter::new(id, sizes.value_block_bytes);
     let mut values = ValueFile::new(writer, from.active.clone(), Readable::all(), sizes);
     let fresh = || Buffer::with_capacity(sizes.piece_bytes + sizes.value_block_bytes + BLOCK);
     let mut spare = None;

@@ -22,15 +22,6 @@ use crate::disk::{DiskOp, FileName};
 /// The folder of the superblock and of every sealed file.
 pub(crate) const FOLDER: &str = "data";
 
-/// The formats of the sealed files of a state.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Formats {
-    /// Manifest 1 and value file 1, which every release reads.
-    First,
-    /// Also manifest 2 with change files, and compressed value files.
-    Newest,
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
     Values,

@@ -36,7 +36,6 @@ use holdfast_core::store::{
     VisitTable,
 };
 
-pub use crate::data_files::Formats;
 use crate::data_files::{DataFile, DataFiles, FOLDER, Kind};
 use crate::disk::operation_queue::{OperationQueue, Purpose};
 use crate::disk::{Disk, DiskOp, Done, Owner, Token, is_failing};
@@ -116,8 +115,6 @@ pub struct Engine {
     durable: Durable,
     sequence: u64,
     rewrite_bytes: u64,
-    /// The formats that checkpoints may write.
-    formats: Formats,
     /// How many further checkpoints skip merging small files, because a merge may have failed.
     merges_skipped: u32,
     /// The number of failed disk writes since the last durable superblock.
@@ -184,16 +181,6 @@ impl Durable {
         let value_files = self.value_files.iter().map(|value_file| &value_file.file);
         [&self.manifest].into_iter().chain(value_files).chain(&self.index_files).cloned().collect()
     }
-
-    fn formats(&self) -> Formats {
-        let is_compressed =
-            self.value_files.iter().any(|value_file| value_file.footer.is_compressed);
-        if is_compressed || !self.index.changes.is_empty() {
-            Formats::Newest
-        } else {
-            Formats::First
-        }
-    }
 }
 
 impl Engine {
@@ -210,18 +197,6 @@ impl Engine {
 
     pub fn checkpoint(&self) -> (SnapshotMeta, Mark) {
         (self.durable.superblock.meta.clone(), self.durable.superblock.mark)
-    }
-
-    /// The formats that a reader of the last durable checkpoint must know.
-    pub fn checkpoint_formats(&self) -> Formats {
-        self.durable.formats()
-    }
-
-    /// Sets the formats that later checkpoints may write. The default is the formats of the opened
-    /// state. With [`Formats::First`], checkpoints that would merge small files convert compressed
-    /// files instead, until none is left.
-    pub fn set_formats(&mut self, formats: Formats) {
-        self.formats = formats;
     }
 
     /// The position at which a snapshot has replaced the log. Entries up to it do not belong to
@@ -361,13 +336,6 @@ impl View for Engine {
 impl Store for Engine {
     fn absorb(&mut self, batch: &mut Batch) {
         self.state.absorb(batch);
-    }
-
-    fn index_bytes(&self) -> u64 {
-        match self.formats {
-            Formats::First => self.state.index_bytes(),
-            Formats::Newest => 0,
-        }
     }
 
     fn kept_bytes(&self) -> u64 {

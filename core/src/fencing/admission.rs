@@ -44,7 +44,7 @@ pub struct LogFacts {
     /// The ids of removed members, taken from a state that was lost.
     pub(crate) removed: BTreeSet<MemberId>,
     /// The checkpoint at startup had data but no births (ids of data directories), as after a
-    /// restore. Restores by releases before peer protocol 5 leave no other trace.
+    /// restore. Restores by 0.1.0 may leave no other trace.
     pub(crate) is_imported: bool,
     /// The durable log reaches beyond the checkpoint that was loaded at startup.
     pub(crate) has_entries: bool,
@@ -347,7 +347,7 @@ mod tests {
         let protocol_4 = Introduction { standing: None, ..introduction(&old) };
         assert_eq!(one.objection(&protocol_4), Some(PeerRefusal::Unknown));
         assert_eq!(one.objection(&introduction(&member(6, 0, &[1, 5, 6], &gone))), None);
-        // In releases before peer protocol 5, a forced start leaves no marker in the state.
+        // A forced start by 0.1.0 may have left no marker in the state.
         let mut one = member(1, 0, &[1, 5], &gone[..1]);
         let old = member(4, 0, &[1, 2, 4], &[]);
         assert_eq!(one.objection(&introduction(&old)), Some(PeerRefusal::OtherHistory));

@@ -392,7 +392,7 @@ impl Disputes {
     /// Law 5: whether a peer has a later configuration of this member's own history.
     fn is_later(&self, peer: MemberId, contact: &Contact) -> bool {
         let own = &self.own;
-        // A peer before protocol 5 reports no history. If it is unlisted, it may come from an abandoned
+        // A peer may have reported no history. If it is unlisted, it may come from an abandoned
         // cluster, so it counts only if this cluster has had no removal, restore or forced start.
         let has_no_past = !own.known.has_past() && !own.log.is_imported;
         if contact.acts_as_voter && (own.lists(peer) || has_no_past) {

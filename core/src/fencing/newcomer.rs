@@ -41,9 +41,9 @@ pub struct Listing {
     pub members: Vec<Member>,
     /// The members that the cluster began with.
     pub genesis: Vec<Member>,
-    /// The members whose births (ids of data directories) the sender knows. Empty before peer protocol 7.
+    /// The members whose births (ids of data directories) the sender knows.
     pub born: Vec<MemberId>,
-    /// The removed members. Empty before peer protocol 7.
+    /// The removed members.
     pub removed: Vec<MemberId>,
 }
 

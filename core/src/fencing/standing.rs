@@ -16,10 +16,9 @@ pub struct Standing {
     pub history: Option<History>,
     /// The members in its applied state.
     pub members: Vec<ListedMember>,
-    /// How much the sender has committed. `None` from a release before peer protocol 8.
+    /// How much the sender has committed, if it has said so.
     pub contents: Option<Contents>,
-    /// Whether it may be a clone (`fencing/placement.rs`). `None` from a release before peer
-    /// protocol 10.
+    /// Whether it may be a clone (`fencing/placement.rs`), if it has said so.
     pub may_be_clone: Option<bool>,
 }
 
@@ -47,7 +46,7 @@ pub struct Introduction {
     pub peer: MemberId,
     /// The random id of the peer's data directory.
     pub birth: u64,
-    /// `None` from a release before peer protocol 5.
+    /// `None` if its Hello had no room for it.
     pub standing: Option<Standing>,
 }
 
@@ -56,7 +55,7 @@ impl Introduction {
         self.standing.as_ref()?.history
     }
 
-    /// What the peer has committed. For an older release, this is known only if it was restored.
+    /// What the peer has committed. A restored peer has keys, also if it has not said so.
     pub(crate) fn contents(&self) -> Option<Contents> {
         let is_restored = self.history().is_some_and(|history| history.restored != 0);
         self.standing.as_ref()?.contents.or(is_restored.then_some(Contents::Keys))

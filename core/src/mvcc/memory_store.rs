@@ -152,10 +152,6 @@ impl Store for MemoryStore {
         batch.drain().for_each(|change| self.apply(change));
     }
 
-    fn index_bytes(&self) -> u64 {
-        0
-    }
-
     fn kept_bytes(&self) -> u64 {
         0
     }

@@ -5,8 +5,7 @@
 //!
 //! Laws:
 //!  1. One checkpoint is made at a time.
-//!  2. A checkpoint is due when the log has grown by the configured entries or bytes. If the index
-//!     that every checkpoint writes is larger, the log must grow by about that size. The same
+//!  2. A checkpoint is due when the log has grown by the configured entries or bytes. The same
 //!     number of unsaved bytes also makes a checkpoint due, and half of their limit always does.
 //!     Fewer unsaved bytes make one due after a while (`checkpoints/unsaved.rs`).
 //!  3. A checkpoint to reclaim unreadable records is made once for each compaction. It is repeated as long
@@ -87,7 +86,6 @@ pub(super) struct CheckpointContext<'a> {
     pub limits: &'a Limits,
     /// The last entry in the state.
     pub applied: Position,
-    pub index_bytes: u64,
     /// Bytes of the records that are only in memory, as far as they count towards a checkpoint now.
     pub unsaved_bytes: u64,
     /// Bytes of the records that the quota counts.
@@ -246,9 +244,8 @@ impl Checkpoints {
 
     /// Whether the log or the unsaved bytes have grown enough for a checkpoint (law 2).
     fn is_due(&self, state: &CheckpointContext<'_>) -> bool {
-        let CheckpointContext { limits, applied, index_bytes, .. } = *state;
-        let entries = limits.checkpoint_entries.max(index_bytes / LOG_ENTRY_BYTES);
-        let bytes = limits.checkpoint_bytes.max(index_bytes);
+        let CheckpointContext { limits, applied, .. } = *state;
+        let (entries, bytes) = (limits.checkpoint_entries, limits.checkpoint_bytes);
         applied.index.0 >= self.ordered.0 + entries
             || self.log_bytes >= bytes
             || state.unsaved_bytes >= bytes.min(limits.unsaved_bytes_max.div_ceil(2))

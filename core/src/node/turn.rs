@@ -264,7 +264,7 @@ impl Node {
         self.health.is_report_due = true;
         let state = self.checkpoint_context(now, &self.config.limits, store);
         self.checkpoints.tick(&state, &mut self.raft, out);
-        self.release_aged(now, store);
+        self.release_aged(now);
         self.expire_requests(now, out);
         self.revisit_renewals();
         self.leases.pace.tick(now, self.config.limits.election_timeout);
@@ -303,9 +303,9 @@ impl Node {
     }
 
     /// Frees the memory of old log entries, and requests a checkpoint if unsaved values are old.
-    fn release_aged(&mut self, now: Instant, store: &impl Store) {
+    fn release_aged(&mut self, now: Instant) {
         let replaced = self.machine.replaced_bytes();
-        if self.unsaved.is_aged(now, replaced, store.index_bytes(), &self.config.limits) {
+        if self.unsaved.is_aged(now, replaced, &self.config.limits) {
             self.checkpoints.want();
         }
         let passed = self.passed();
@@ -403,7 +403,6 @@ impl Node {
         CheckpointContext {
             limits,
             applied: self.applier.published().applied,
-            index_bytes: store.index_bytes(),
             unsaved_bytes: self.unsaved.due_bytes(now),
             stored_bytes,
             garbage_bytes: store.kept_bytes().saturating_sub(stored_bytes),

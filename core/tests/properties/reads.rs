@@ -121,10 +121,6 @@ impl Store for Watched {
         self.inner.absorb(batch);
     }
 
-    fn index_bytes(&self) -> u64 {
-        self.inner.index_bytes()
-    }
-
     fn kept_bytes(&self) -> u64 {
         self.inner.kept_bytes()
     }

@@ -319,15 +319,8 @@ impl World {
         if let (Some(node), true) = (&slot.node, from != to && !self.is_cut(from, to)) {
             let incarnation = Incarnation(if self.etcds.contains(&from) { 0 } else { slot.run });
             let (last, birth) = (node.durable_last(), slot.birth);
-            let hello = PeerHello {
-                incarnation,
-                last,
-                birth,
-                checks_terms: true,
-                reads_changes: true,
-                buffers_chunks: true,
-                knows_raise: true,
-            };
+            let hello =
+                PeerHello { incarnation, last, birth, checks_terms: true, knows_raise: true };
             self.give(to, Input::Connected { peer: from, hello });
         }
     }

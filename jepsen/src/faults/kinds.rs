@@ -116,7 +116,7 @@ impl Fault {
     /// Whether a round with this fault may also have the other one.
     pub(super) fn allows_in_round(self, other: Fault) -> bool {
         match self {
-            // The release b4cfdea6 does not survive all copies and moved folders. A restore begins
+            // The last release does not survive all copies and moved folders. A restore begins
             // a new history, which the check of the archive does not follow.
             Fault::Upgrade => {
                 !(other.rolls_back() || other.misplaces_folder() || other == Fault::Restore)

@@ -284,14 +284,6 @@ fn refusal_reasons() -> impl Iterator<Item = Rejection> {
     ChangeRefused::REASONS.into_iter().chain([Rejection::Unhealthy])
 }
 
-/// Adapts a refused change for a peer before protocol 10, which does not know `Unhealthy`.
-pub(super) fn with_older_reason(mut refused: ChangeRefused) -> Message {
-    if refused.why == Rejection::Unhealthy {
-        refused.why = Rejection::NotEnoughStarted;
-    }
-    Message::ChangeRefused(refused)
-}
-
 fn put_refused(refused: ChangeRefused, out: &mut BytesMut) {
     let reason = refusal_reasons().position(|why| why == refused.why);
     out.put_u64_le(refused.sequence);

@@ -41,17 +41,17 @@ pub enum Kind {
     /// The answer to a ping. No payload.
     Pong = 21,
     ChangeRefused = 22,
-    /// `Message::HashAsk`, from protocol 2 on
+    /// `Message::HashAsk`
     HashAsk = 23,
-    /// `Message::HashAnswer`, from protocol 2 on
+    /// `Message::HashAnswer`
     HashAnswer = 24,
-    /// `Message::Repair`, from protocol 6 on
+    /// `Message::Repair`
     Repair = 25,
-    /// `Message::Summary`, from protocol 8 on
+    /// `Message::Summary`
     Summary = 26,
-    /// `Message::Space`, from protocol 8 on
+    /// `Message::Space`
     Space = 27,
-    /// `Message::Health`, from protocol 10 on
+    /// `Message::Health`
     Health = 28,
 }
 

@@ -27,15 +27,7 @@ pub fn fuzz_peer_frame(data: &[u8]) {
         }
     }
     let (incarnation, last) = (Incarnation(7), Position::new(3, 2));
-    let hello = PeerHello {
-        incarnation,
-        last,
-        birth: 9,
-        checks_terms: true,
-        reads_changes: true,
-        buffers_chunks: true,
-        knows_raise: true,
-    };
+    let hello = PeerHello { incarnation, last, birth: 9, checks_terms: true, knows_raise: true };
     let urls = vec!["http://a:1".to_string()];
     let local = LocalPeer { cluster: ClusterId(1), member: MemberId(1), hello, urls };
     for role in [Role::Dialer, Role::Acceptor] {

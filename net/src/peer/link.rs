@@ -22,8 +22,7 @@ use bytes::{BufMut, BytesMut};
 use holdfast_core::fencing::newcomer::Listing;
 use holdfast_core::fencing::standing::Standing;
 use holdfast_core::id::{ClusterId, Incarnation, MemberId};
-use holdfast_core::message::repair::Repair;
-use holdfast_core::message::{Message, PeerHello, RaftKind, RaftMessage};
+use holdfast_core::message::{HealthNote, Message, PeerHello, RaftKind, RaftMessage};
 
 use super::codec::{self, Fields};
 use super::frame::{Frame, FrameError, FrameReader, HEADER, Kind, Seen, write_frame};
@@ -131,7 +130,8 @@ impl Refusal {
                 )
             }
             Refusal::Protocol(oldest, newest) => format!(
-                "{who} speaks peer protocols {oldest} to {newest}; upgrade the older member first"
+                "{who} speaks peer protocols {oldest} to {newest}; upgrade the older member first, \
+                 one release at a time"
             ),
             Refusal::Unknown => format!("{who} does not have the other in its member list"),
             Refusal::SameMemberId => {
@@ -302,7 +302,7 @@ impl Link {
         self.peer_hello
     }
 
-    /// The history and the members in the other side's Hello. `None` before protocol 5.
+    /// The history and the members in the other side's Hello. `None` if it had no room for them.
     pub fn peer_standing(&self) -> Option<&Standing> {
         self.peer_standing.as_ref()
     }
@@ -360,16 +360,7 @@ impl Link {
         if codec::frame_len(message) > self.frame_max {
             return Err(SendError::TooLarge);
         }
-        match message {
-            Message::Raft(raft) if self.protocol < 8 => {
-                let plain = RaftMessage { proof: None, ..raft.clone() };
-                codec::encode_frame(&Message::Raft(plain), &mut self.output);
-            }
-            Message::ChangeRefused(refused) if self.protocol < 10 => {
-                codec::encode_frame(&codec::with_older_reason(*refused), &mut self.output);
-            }
-            _ => codec::encode_frame(message, &mut self.output),
-        }
+        codec::encode_frame(message, &mut self.output);
         Ok(())
     }
 
@@ -401,8 +392,7 @@ impl Link {
     pub fn refuse(&mut self, why: Refusal) {
         if self.phase != Phase::Closed {
             self.phase = Phase::Closed;
-            let is_too_new = matches!(why, Refusal::Twin { .. }) && self.protocol < 8;
-            put_refusal(if is_too_new { Refusal::Unknown } else { why }, &mut self.output);
+            put_refusal(why, &mut self.output);
         }
     }
 
@@ -412,7 +402,7 @@ impl Link {
         roster.write(&mut self.output);
     }
 
-    /// After [`LinkEvent::Inquired`]: the fields that protocol 7 adds to an Inquire, if it had them.
+    /// After [`LinkEvent::Inquired`]: the payload of the Inquire, if it had one.
     pub fn question(&self) -> Option<Question> {
         self.question
     }
@@ -545,17 +535,8 @@ impl Link {
 /// The oldest protocol version that supports this message.
 fn protocol_of(message: &Message) -> u16 {
     match message {
-        Message::Raft(_)
-        | Message::LeaseAsk(_)
-        | Message::LeaseAnswer(_)
-        | Message::Transfer(_)
-        | Message::ChangeRefused(_) => 1,
-        Message::HashAsk(_) | Message::HashAnswer(_) => 2,
-        Message::Repair(Repair::IsCopy { .. }) => 11,
-        Message::Repair(_) => 6,
-        Message::Space(_) | Message::Summary(_) => 8,
-        Message::Health(holdfast_core::message::HealthNote::SavesVote { .. }) => 12,
-        Message::Health(_) => 10,
+        Message::Health(HealthNote::SavesVote { .. }) => 12,
+        _ => PROTOCOLS.0,
     }
 }
 
@@ -591,13 +572,11 @@ impl Greeting {
                 incarnation: Incarnation(fields.u64()?),
                 last: fields.position()?,
                 birth: fields.u64()?,
-                checks_terms: newest >= 3,
-                reads_changes: newest >= 4,
-                buffers_chunks: newest >= 9,
+                checks_terms: true,
                 knows_raise: newest >= 12,
             },
             urls: take_texts(&mut fields)?,
-            standing: if newest >= 5 { standing::take(&mut fields, newest) } else { None },
+            standing: standing::take(&mut fields),
         })
     }
 }

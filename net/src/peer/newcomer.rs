@@ -1,7 +1,6 @@
-//! The questions that a process without data asks the members, and their answers (protocol 7).
+//! The questions that a process without data asks the members, and their answers.
 //!
-//! They are the frames of [`super::member_list`] with further fields. An older member ignores the fields
-//! of the question, and leaves out those of the answer.
+//! They are the frames of [`super::member_list`] with further fields.
 //!
 //! Not handled here: what follows from the answers ([`holdfast_core::fencing::newcomer`]).
 //!
@@ -40,7 +39,7 @@ impl Question {
         out.freeze()
     }
 
-    /// Decodes the question in an Inquire. `None` if the frame lacks the fields of protocol 7.
+    /// Decodes the question in an Inquire. `None` if the frame has no payload.
     pub(super) fn read(frame: &Frame) -> Option<Question> {
         let mut fields = Fields::of(frame);
         Some(match (fields.u64().ok()?, fields.u64().ok()?) {
@@ -150,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn questions_have_the_bytes_of_protocol_7() {
+    fn a_question_is_two_ids() {
         let claim = Question::Claim { cluster: ClusterId(9), member: MemberId(2) };
         for (question, bytes) in
             [(Question::Members, &[0; 16]), (claim, b"\x09\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0")]
@@ -175,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn the_frames_of_protocol_6_are_understood_in_both_directions() {
+    fn frames_without_the_further_fields_are_understood_in_both_directions() {
         let mut acceptor = link(Role::Acceptor, None);
         acceptor.receive(&MemberListRequest::question(), &mut Vec::new());
         assert_eq!(acceptor.question(), None);

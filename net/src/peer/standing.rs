@@ -1,7 +1,7 @@
-//! The fields that protocol 5 appends to a Hello: the sender's history, and its members. Protocol 8 adds
-//! what the sender has committed, and protocol 10 whether it may be a clone.
+//! The fields at the end of a Hello: the sender's history, its members, what it has committed, and
+//! whether it may be a clone.
 //!
-//! Law: the fields never make a Hello larger than earlier releases accept. Members that do not fit
+//! Law: the fields never make a Hello larger than a peer accepts. Members that do not fit
 //! are left out.
 //!
 //! Worked example: a joining member that knows one other sends 23 bytes, and 17 for that member.
@@ -41,10 +41,10 @@ pub(super) fn put(standing: &Standing, room: usize, out: &mut BytesMut) {
     out.extend(standing.contents.and(standing.may_be_clone).map(u8::from));
 }
 
-/// Reads the fields of a sender whose newest protocol is `newest`. `None` if the Hello ends before them.
-pub(super) fn take(fields: &mut Fields, newest: u16) -> Option<Standing> {
+/// Reads the fields. `None` if the Hello ends before them.
+pub(super) fn take(fields: &mut Fields) -> Option<Standing> {
     let standing = read(fields).ok()?;
-    let may_be_clone = fields.u8().ok().filter(|_| newest >= 10).map(|flag| flag != 0);
+    let may_be_clone = fields.u8().ok().map(|flag| flag != 0);
     Some(Standing { may_be_clone, ..standing })
 }
 
@@ -105,10 +105,10 @@ mod tests {
     }
 
     #[test]
-    fn a_hello_of_protocol_4_has_no_history_and_no_members() {
+    fn a_hello_may_end_before_the_history_and_the_members() {
         let mut hello = BytesMut::new();
         write_frame(Kind::Hello, &mut hello, |out| {
-            out.put_slice(&[1, 0, 4, 0]);
+            out.put_slice(&[11, 0, 11, 0]);
             // Cluster, sender, receiver, incarnation, last entry and birth (id of the data
             // directory); no URLs.
             [9, 2, 1, 7, 3, 2, 5].into_iter().for_each(|number| out.put_u64_le(number));

@@ -36,10 +36,9 @@ const KINDS: [(RaftKind, i32); 13] = [
     (RaftKind::RequestPreVoteResponse, 18),
 ];
 
-/// The Hello that tells the core that an etcd is connected. It allows the newest file formats,
-/// because an etcd never receives Holdfast's files.
+/// The Hello that tells the core that an etcd is connected. An etcd checks no term of a proposal.
 pub fn hello_of_etcd() -> PeerHello {
-    PeerHello { reads_changes: true, ..PeerHello::default() }
+    PeerHello::default()
 }
 
 /// Translates the messages that one member gets from all etcds.

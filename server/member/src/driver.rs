@@ -38,14 +38,13 @@ use holdfast_core::raft::duties::Duty;
 use holdfast_core::store::{Fault, Store};
 use holdfast_core::time::Instant;
 use holdfast_storage::disk::{Completion, Disk, DiskOp, Owner, Token};
-use holdfast_storage::engine::{Engine, EngineEvent, Formats, KnownPeers};
+use holdfast_storage::engine::{Engine, EngineEvent, KnownPeers};
 use holdfast_storage::wal::Wal;
 
 use recovery::{Booted, old_copy};
 
 mod archiving;
 mod fetches;
-mod formats;
 mod interface;
 mod log_care;
 pub mod recovery;
@@ -58,7 +57,6 @@ pub(crate) mod takeover;
 
 use archiving::Archiving;
 use fetches::{Asker, Fetches};
-use formats::PeerFormats;
 pub use interface::{DriverInput, DriverOrder, Publication, Reply, TurnOutput};
 use log_care::LogCare;
 use repairs::Repairs;
@@ -91,7 +89,6 @@ pub struct Driver {
     known: VecDeque<Input>,
     fetches: Fetches,
     archiving: Archiving,
-    formats: PeerFormats,
     repairs: Repairs,
     senders: Senders,
     log_care: LogCare,
@@ -114,9 +111,7 @@ impl Driver {
         let repairs = Repairs::new(&notes, &node, now);
         let saved_tail =
             repairs.has_lost_entries().then(|| node.virtual_tail().unwrap_or_default());
-        let mut formats = PeerFormats::new(member);
         let membership = machine::membership(&engine);
-        formats.set_members(&membership);
         let peers = KnownPeers::of(&membership, member, engine.birth());
         let senders = Senders::at_start(&membership, &node, &engine, &*disk);
         let mut driver = Driver {
@@ -133,7 +128,6 @@ impl Driver {
             known: VecDeque::new(),
             fetches: Fetches::default(),
             archiving: Archiving::default(),
-            formats,
             repairs,
             senders,
             log_care: LogCare::new(saved_tail, peers, now),
@@ -147,7 +141,6 @@ impl Driver {
             full: false,
             next_retry: now + RETRY,
         };
-        driver.choose_formats();
         driver.wal.set_state_bytes(driver.engine.kept_bytes());
         driver
     }
@@ -248,8 +241,6 @@ impl Driver {
             last: self.node.durable_last(),
             birth: self.engine.birth(),
             checks_terms: true,
-            reads_changes: true,
-            buffers_chunks: true,
             knows_raise: true,
         }
     }
@@ -281,9 +272,6 @@ impl Driver {
                 None => self.output.warnings.extend(self.senders.warning(now, from)),
             },
             DriverInput::Connected { peer, hello } => {
-                self.formats.greeted(peer, &hello);
-                self.engine.set_buffering(peer, hello.buffers_chunks);
-                self.choose_formats();
                 self.shipment_pauses.hurry_for(peer);
                 self.set_connected(peer, true);
                 self.step(now, Input::Connected { peer, hello })
@@ -432,27 +420,13 @@ impl Driver {
         }
     }
 
-    /// Lets the engine write only formats that all members can read.
-    fn choose_formats(&mut self) {
-        if let Some(formats) = self.formats.common() {
-            self.engine.set_formats(formats);
-        }
-    }
-
-    /// Offers the durable checkpoint to a peer. If the peer cannot read it, asks for another one.
+    /// Offers the durable checkpoint to a peer.
     fn ship(&mut self, now: Instant, to: MemberId, meta: &SnapshotMeta, term: Term) {
         self.shipment_pauses.begun(to);
         if self.node.is_etcd(to) {
             return self.ship_to_etcd(now, to, term);
         }
-        if !self.formats.reads(to, self.engine.checkpoint_formats()) {
-            if self.formats.begins_to_wait(to) {
-                let cause = "it has an older release; the files are being converted for it";
-                self.output.warnings.push(format!("peer {to} waits for its snapshot: {cause}"));
-            }
-            self.engine.set_formats(Formats::First);
-            self.known.push_back(Input::CheckpointWanted);
-        } else if self.engine.ship(to, meta, term, &mut self.transfers)
+        if self.engine.ship(to, meta, term, &mut self.transfers)
             || self.engine.damage().places > 0 && !self.shipment_pauses.ended(now, to, false)
         {
             return;
@@ -534,8 +508,6 @@ impl Driver {
                 let peers = KnownPeers::of(&membership, self.member, self.engine.birth());
                 self.log_care.set_peers(peers, now);
                 self.senders.set_membership(&membership);
-                self.formats.set_members(&membership);
-                self.choose_formats();
                 self.output.orders.push(DriverOrder::Membership(membership));
             }
             Effect::Halt(fault) => return Err(old_copy::mark(&*self.disk, fault)),

@@ -39,10 +39,7 @@ impl Cluster {
         let connection = self.network.set_connection(a, b, true).number;
         for (at, peer) in [(a, b), (b, a)] {
             let process = self.members[peer].process.as_ref().expect("it is up");
-            let mut hello = process.driver.hello();
-            // One start in 16 claims to be an older release, so the others write older formats.
-            hello.reads_changes = hello.incarnation.0 % 16 != 1;
-            hello.buffers_chunks = hello.reads_changes;
+            let hello = process.driver.hello();
             let [arrival, _] = self.network.link(peer, at).send(cx.now(), 64);
             let when = arrival.unwrap_or(cx.now().after(Duration::from_millis(3)));
             cx.at(when, Event::Greet { at, peer, connection, hello });

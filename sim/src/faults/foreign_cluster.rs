@@ -38,15 +38,7 @@ pub(super) fn connect_foreign_member(
     }
     let last = process.driver.hello().last;
     let incarnation = Incarnation(cx.chance.next() | 1);
-    let hello = PeerHello {
-        incarnation,
-        last,
-        birth,
-        checks_terms: true,
-        reads_changes: true,
-        buffers_chunks: true,
-        knows_raise: true,
-    };
+    let hello = PeerHello { incarnation, last, birth, checks_terms: true, knows_raise: true };
     let urls = Vec::new;
     let local =
         LocalPeer { cluster: CLUSTER, member: own, hello: process.driver.hello(), urls: urls() };

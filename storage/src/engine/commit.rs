@@ -15,7 +15,7 @@ use holdfast_core::store::{Fault, View};
 use super::phase::{Attempt, NewSuperblock, Phase};
 use super::{Durable, Engine, EngineEvent};
 use crate::checkpoint::{CheckpointInput, Next, Writing, Written};
-use crate::data_files::{DataFile, Formats};
+use crate::data_files::DataFile;
 use crate::disk::operation_queue::Purpose;
 use crate::disk::{DiskOp, Done, FileName, Token, is_full};
 use crate::snapshot::Snapshot;
@@ -56,7 +56,6 @@ impl Engine {
             reclaim: if damaged.is_some() { reclaim } else { self.unless_skipped(reclaim) },
             damaged,
             rewrite_bytes: self.rewrite_bytes,
-            formats: self.formats,
             sizes: self.sizes,
         }));
         self.advance_checkpoint();
@@ -65,11 +64,9 @@ impl Engine {
     }
 
     /// Turns merging off for the checkpoints after a failed one. A damaged file would make every
-    /// merge fail, and each failure makes the next checkpoint write all pages. A conversion to the
-    /// format of an older member is not skipped.
+    /// merge fail, and each failure makes the next checkpoint write all pages.
     fn unless_skipped(&mut self, reclaim: Reclaim) -> Reclaim {
-        let converts = self.formats == Formats::First && self.durable.formats() == Formats::Newest;
-        if reclaim != Reclaim::SmallFiles || converts || self.merges_skipped == 0 {
+        if reclaim != Reclaim::SmallFiles || self.merges_skipped == 0 {
             return reclaim;
         }
         self.merges_skipped -= 1;
@@ -86,8 +83,7 @@ impl Engine {
         // Write all pages if the tree has become much smaller, to free its disk space.
         let has_shrunk = index.pages.len > 2 * self.state.index_bytes();
         let is_damaged = index.files().any(|file| self.repairs.is_damaged(&file.name));
-        (fits && !has_shrunk && !is_damaged && self.formats == Formats::Newest)
-            .then(|| (index.clone(), changes))
+        (fits && !has_shrunk && !is_damaged).then(|| (index.clone(), changes))
     }
 
     /// The most bytes that the change files of the present key tree may have together.

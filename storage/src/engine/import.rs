@@ -207,10 +207,6 @@ impl Store for Import {
         }
     }
 
-    fn index_bytes(&self) -> u64 {
-        self.state.index_bytes()
-    }
-
     fn kept_bytes(&self) -> u64 {
         self.state.kept_bytes()
     }

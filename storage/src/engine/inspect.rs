@@ -268,10 +268,6 @@ impl Store for Inspection {
         self.state.journal.publish(0);
     }
 
-    fn index_bytes(&self) -> u64 {
-        self.state.index_bytes()
-    }
-
     fn kept_bytes(&self) -> u64 {
         self.state.kept_bytes()
     }

@@ -52,11 +52,6 @@ impl Engine {
         true
     }
 
-    /// Sets whether a peer accepts several chunks of a snapshot in flight.
-    pub fn set_buffering(&mut self, peer: MemberId, buffers_chunks: bool) {
-        self.sender.set_buffering(peer, buffers_chunks);
-    }
-
     /// Handles a message about a transfer, in either direction.
     pub fn transfer(
         &mut self,

@@ -161,7 +161,6 @@ impl Engine {
             published,
             sequence: durable.superblock.sequence,
             rewrite_bytes: options.rewrite_bytes,
-            formats: durable.formats(),
             merges_skipped: 0,
             failed_writes: 0,
             has_unreported_failure: false,

@@ -7,8 +7,7 @@
 //!     at a sixteenth of the configured size. It grows to what the receiver has recently confirmed
 //!     in a sixth of a second, and is halved after each tick without a confirmation.
 //!  3. The *window* limits the number of chunks in flight. It is two chunks, plus what the receiver has
-//!     lately confirmed in a tenth of a second. It is one chunk for a receiver before protocol 9, which
-//!     drops chunks that come early.
+//!     lately confirmed in a tenth of a second.
 //!  4. If no answer comes, a probe is sent. The first chunk is repeated only if the answer to a probe
 //!     asks for it ([`LossProbe`]). The later ones count as lost then.
 //!
@@ -17,7 +16,7 @@
 //! Worked example: chunks have 1 MiB, file 2 has 2.5 MiB, and the window is 4. `Have 2, 1 MiB` is
 //! answered with a whole chunk and a half one.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
@@ -57,8 +56,6 @@ pub(crate) struct Sender {
     chunk_bytes: usize,
     numbers: Rng,
     shipments: BTreeMap<u64, Shipment>,
-    /// The peers that buffer chunks which arrive early, and so may get several at a time (law 3).
-    buffering: BTreeSet<MemberId>,
 }
 
 struct Shipment {
@@ -105,12 +102,7 @@ impl Sender {
     /// Transfer numbers are drawn from `numbers`, so that they differ from those before a restart.
     pub(crate) fn new(chunk_bytes: usize, numbers: Rng) -> Sender {
         let chunk_bytes = whole_blocks(chunk_bytes).min(PIECE_BYTES_MAX);
-        Sender { chunk_bytes, numbers, shipments: BTreeMap::new(), buffering: BTreeSet::new() }
-    }
-
-    pub(crate) fn set_buffering(&mut self, peer: MemberId, buffers_chunks: bool) {
-        self.buffering.remove(&peer);
-        self.buffering.extend(buffers_chunks.then_some(peer));
+        Sender { chunk_bytes, numbers, shipments: BTreeMap::new() }
     }
 
     /// Begins to send `files`, the manifest first. Replaces a transfer to the same member. Returns
@@ -242,8 +234,7 @@ impl Sender {
     ) {
         let mut given_up = Vec::new();
         for (number, shipment) in &mut self.shipments {
-            let most = if self.buffering.contains(&shipment.to) { WINDOW_CHUNKS_MAX } else { 1 };
-            shipment.adapt(self.chunk_bytes, most);
+            shipment.adapt(self.chunk_bytes);
             if shipment.reading.is_some() {
                 continue;
             }
@@ -281,7 +272,7 @@ impl Shipment {
     }
 
     /// Adapts the chunk size and the window to the link's throughput since the last tick (laws 2 and 3).
-    fn adapt(&mut self, chunk_bytes_max: usize, window_chunks_max: usize) {
+    fn adapt(&mut self, chunk_bytes_max: usize) {
         let confirmed = std::mem::take(&mut self.confirmed_bytes);
         let bytes = match confirmed == 0 && !self.in_flight.is_empty() {
             true => self.chunk_bytes / 2,
@@ -290,7 +281,7 @@ impl Shipment {
         self.chunk_bytes =
             whole_blocks(bytes.clamp(chunk_bytes_max / CHUNK_RANGE, chunk_bytes_max));
         let more = confirmed / WINDOWS_PER_PERIOD / self.chunk_bytes;
-        self.window_chunks = (2 + more).min(window_chunks_max);
+        self.window_chunks = (2 + more).min(WINDOW_CHUNKS_MAX);
     }
 
     /// The start of the next chunk after those in flight. `None` at the end of the file.

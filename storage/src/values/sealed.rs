@@ -243,17 +243,21 @@ fn damaged(file: &FileName, cause: &dyn std::fmt::Display) -> Fault {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_core::support::rng::Rng;
+
     use super::*;
-    use crate::data_files::{Formats, Kind};
+    use crate::data_files::Kind;
     use crate::disk::{BLOCK, Buffer, MemoryDisk};
     use crate::values::writer::ValueFileWriter;
 
-    /// A file of six equal blocks that compress well.
-    fn written(formats: Formats) -> (Sealed, Source) {
-        let (mut writer, mut out) =
-            (ValueFileWriter::new(1, 100, formats), Buffer::with_capacity(BLOCK));
+    /// A file of six blocks of equal size.
+    fn written(is_compressible: bool) -> (Sealed, Source) {
+        let (mut writer, mut out) = (ValueFileWriter::new(1, 100), Buffer::with_capacity(BLOCK));
+        let mut rng = Rng::new(1);
         for main in 2..8 {
-            let (at, kv) = (RevSub::new(main, 0), vec![7; 8_000].into());
+            let kv =
+                (0..8_000).map(|_| if is_compressible { 7 } else { rng.next() as u8 }).collect();
+            let at = RevSub::new(main, 0);
             writer.push(&Record { at, prev: None, tombstone: false, kv }, &mut out);
         }
         writer.close(&mut out);
@@ -272,14 +276,12 @@ mod tests {
     /// the limit.
     #[test]
     fn blocks_are_read_ahead_up_to_the_allowed_bytes() {
-        let len = written(Formats::First).0.footer.blocks[0].len as usize;
+        let len = written(false).0.footer.blocks[0].len as usize;
         let allowed = [0, 3 * len - 1, 3 * len, 3 * len + 1, 9 * len];
-        for (formats, expected) in
-            [(Formats::First, [1, 2, 3, 3, 5]), (Formats::Newest, [1, 3, 3, 4, 5])]
-        {
-            let (file, source) = written(formats);
+        for (is_compressible, expected) in [(false, [1, 2, 3, 3, 5]), (true, [1, 3, 3, 4, 5])] {
+            let (file, source) = written(is_compressible);
             let count = |bytes| file.blocks(&source, 1, bytes).expect("they are whole").len();
-            assert_eq!(allowed.map(count), expected, "{formats:?}");
+            assert_eq!(allowed.map(count), expected, "{is_compressible}");
         }
     }
 }

@@ -17,14 +17,13 @@ use super::compress::Compressor;
 use super::footer::{BlockRef, Footer};
 use super::gaps::Gaps;
 use super::sealed::Sealed;
-use crate::data_files::{DataFile, Formats};
+use crate::data_files::DataFile;
 use crate::disk::{BLOCK, Buffer, FileName};
 
 #[derive(Debug)]
 pub(crate) struct ValueFileWriter {
     builder: BlockBuilder,
-    /// `None` if no block may be compressed.
-    compressor: Option<Compressor>,
+    compressor: Compressor,
     footer: Footer,
     /// The bytes after the last whole disk block of a piece. The next piece begins with them.
     rest: Vec<u8>,
@@ -34,10 +33,10 @@ pub(crate) struct ValueFileWriter {
 
 impl ValueFileWriter {
     /// Begins file `id`. Its blocks are closed before they would exceed `block_bytes`.
-    pub(crate) fn new(id: u64, block_bytes: usize, formats: Formats) -> ValueFileWriter {
+    pub(crate) fn new(id: u64, block_bytes: usize) -> ValueFileWriter {
         ValueFileWriter {
             builder: BlockBuilder::new(block_bytes),
-            compressor: (formats == Formats::Newest).then(Compressor::default),
+            compressor: Compressor::default(),
             footer: Footer { file_id: id, ..Footer::default() },
             rest: Vec::new(),
             written: 0,
@@ -100,7 +99,7 @@ impl ValueFileWriter {
         let file_id = self.footer.file_id;
         let block = self.builder.finish(file_id, number);
         let (start, records) = (out.len(), &block.bytes()[BLOCK_HEADER..]);
-        match self.compressor.as_mut().and_then(|compressor| compressor.compress(records)) {
+        match self.compressor.compress(records) {
             Some(compressed) => {
                 out.extend(&block.header_of(compressed));
                 out.extend(compressed);

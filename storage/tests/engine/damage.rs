@@ -9,7 +9,7 @@ use holdfast_core::node::output::Reclaim;
 use holdfast_core::store::{Batch, Change, Fault, Mark, Record, Row, Store, Table, View};
 use holdfast_core::support::rng::Rng;
 use holdfast_storage::disk::{Buffer, Disk, DiskOp, FileName};
-use holdfast_storage::engine::{Damage, Engine, Formats};
+use holdfast_storage::engine::{Damage, Engine};
 
 use super::faulty_disk::FaultyDisk;
 use super::rig::{Rig, identity, options};
@@ -23,7 +23,6 @@ fn checkpointed(seed: u64) -> Rig {
     for round in 0..80 {
         rig.absorb(rng);
         if round % 20 == 19 {
-            rig.formats = if round < 20 { Formats::First } else { Formats::Newest };
             rig.checkpoint();
         }
     }

@@ -11,7 +11,7 @@ use holdfast_core::node::output::Reclaim;
 use holdfast_core::store::{Batch, Store, View};
 use holdfast_core::support::rng::Rng;
 use holdfast_storage::disk::{FileName, Image, MemoryDisk};
-use holdfast_storage::engine::{Engine, EngineOptions, Formats};
+use holdfast_storage::engine::{Engine, EngineOptions};
 
 use super::model::scan;
 use super::rig::Rig;
@@ -33,7 +33,6 @@ fn data_of_the_first_release_opens_unchanged() {
     let disk = Arc::new(MemoryDisk::from_image(first_release()));
     let identity = Engine::identity(&*disk).expect("it has a superblock");
     let engine = Engine::open(disk.clone(), identity, EngineOptions::default()).expect("it opens");
-    assert_eq!(engine.checkpoint_formats(), Formats::First);
     assert!(engine.row(b"gone").expect("it was not compacted").is_tombstone());
     let rows = scan(&engine, &KeyRange { start: "key-".into(), end: RangeEnd::Open });
     assert!(rows.len() >= 30 && rows.len() as i64 == engine.mark().revision.0 - 3);
@@ -93,23 +92,4 @@ fn small_value_files_are_merged() {
     }
     assert!(count(&rig, ".values") < 60, "large values stay in files of their own");
     rig.crash(rng);
-}
-
-#[test]
-fn an_engine_returns_to_the_first_formats_and_keeps_its_state() {
-    for seed in 0..12 {
-        let rng = &mut Rng::new(seed);
-        let mut rig = Rig::lived(60, 20, rng);
-        let bytes = |rig: &Rig| {
-            let values = rig.disk.names().into_iter().filter(|name| name.ends_with(".values"));
-            values.map(|name| rig.disk.len(&FileName(name.into()))).sum::<usize>()
-        };
-        let compressed = bytes(&rig);
-        assert_eq!(rig.engine.checkpoint_formats(), Formats::Newest);
-        rig.formats = Formats::First;
-        (0..count(&rig, ".values")).for_each(|_| rig.save(Reclaim::SmallFiles));
-        rig.crash(rng);
-        assert_eq!((rig.engine.checkpoint_formats(), count(&rig, ".changes")), (Formats::First, 0));
-        assert!(bytes(&rig) > compressed, "seed {seed}");
-    }
 }

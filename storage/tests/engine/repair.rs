@@ -5,7 +5,7 @@ use holdfast_core::id::{LeaseId, MemberId, Position, RevSub, Revision};
 use holdfast_core::message::repair::{RecordsAnswer, Repair};
 use holdfast_core::node::output::Reclaim;
 use holdfast_core::store::{Batch, Change, Mark, Record, Row, Store, View};
-use holdfast_storage::engine::Formats;
+use holdfast_core::support::rng::Rng;
 
 use super::rig::Rig;
 
@@ -18,11 +18,13 @@ fn at(main: i64) -> RevSub {
     RevSub::new(main, 0)
 }
 
-/// A record whose encoded pair is `bytes` long.
+/// A record whose encoded pair is `bytes` long, and does not compress.
 fn record(main: i64, bytes: usize) -> Record {
     let key = main.to_be_bytes();
+    let mut rng = Rng::new(main as u64);
+    let noise: Vec<u8> = (0..bytes).map(|_| rng.next() as u8).collect();
     let pair = |len: usize| {
-        KeyValue { key: &key, value: &vec![7; len], version: 1, ..KeyValue::default() }.encode()
+        KeyValue { key: &key, value: &noise[..len], version: 1, ..KeyValue::default() }.encode()
     };
     let overhead = pair(bytes).len() - bytes;
     Record { at: at(main), prev: None, tombstone: false, kv: pair(bytes - overhead) }
@@ -40,7 +42,6 @@ fn holding(last: i64, bytes: usize) -> Rig {
         batch.push(Change::Write { key, row, record: record(main, bytes) });
     }
     rig.engine.absorb(&mut batch);
-    rig.formats = Formats::First;
     rig.save(Reclaim::SmallFiles);
     rig
 }

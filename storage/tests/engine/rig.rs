@@ -11,7 +11,7 @@ use holdfast_core::store::{Batch, Mark, Record, Store, View};
 use holdfast_core::support::rng::Rng;
 use holdfast_storage::disk::{Disk, DiskOp, Token};
 use holdfast_storage::engine::{
-    Engine, EngineEvent, EngineIdentity, EngineOptions, Formats, Sizes, ValueCache,
+    Engine, EngineEvent, EngineIdentity, EngineOptions, Sizes, ValueCache,
 };
 
 use super::faulty_disk::FaultyDisk;
@@ -27,7 +27,6 @@ pub(crate) struct Rig {
     pub begun: Vec<Model>,
     pub durable: Model,
     pub ops: VecDeque<(Token, DiskOp)>,
-    pub formats: Formats,
 }
 
 pub(crate) fn identity(member: u64) -> EngineIdentity {
@@ -104,16 +103,7 @@ impl Rig {
 
     fn around(disk: Arc<FaultyDisk>, engine: Engine, model: Model) -> Rig {
         let (published, durable) = (model.clone(), model.clone());
-        Rig {
-            disk,
-            engine,
-            model,
-            published,
-            begun: Vec::new(),
-            durable,
-            ops: VecDeque::new(),
-            formats: Formats::Newest,
-        }
+        Rig { disk, engine, model, published, begun: Vec::new(), durable, ops: VecDeque::new() }
     }
 
     pub(crate) fn absorb(&mut self, rng: &mut Rng) {
@@ -134,7 +124,6 @@ impl Rig {
     fn begin(&mut self, reclaim: Reclaim) -> bool {
         let mut ops = Vec::new();
         let meta = meta(self.published.mark.applied);
-        self.engine.set_formats(self.formats);
         let begun = self.engine.begin_checkpoint(meta, reclaim, &mut ops);
         self.ops.extend(ops);
         if begun {

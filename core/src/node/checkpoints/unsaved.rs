@@ -159,15 +159,9 @@ impl Unsaved {
         if self.retry_from.is_some_and(|from| now < from) { 0 } else { self.bytes }
     }
 
-    /// Whether unsaved bytes are old enough, and many enough, for a checkpoint that also writes
-    /// `index_bytes`. Call once per heartbeat. `replaced` is the total bytes of all values ever replaced.
-    pub(crate) fn is_aged(
-        &mut self,
-        now: Instant,
-        replaced: u64,
-        index_bytes: u64,
-        limits: &Limits,
-    ) -> bool {
+    /// Whether unsaved bytes are old enough, and many enough, for a checkpoint. Call once per
+    /// heartbeat. `replaced` is the total bytes of all values ever replaced.
+    pub(crate) fn is_aged(&mut self, now: Instant, replaced: u64, limits: &Limits) -> bool {
         let saved = self.replaced.map_or(replaced, |(_, saved)| saved);
         self.replaced = Some((replaced, saved));
         let waiting = self.bytes_to_save().saturating_sub(self.saving);
@@ -177,10 +171,9 @@ impl Unsaved {
         let bytes = waiting.max(replaced.saturating_sub(saved));
         let age = |since: &mut Option<Instant>| now.since(*since.get_or_insert(now));
         let is_overdue = age(&mut self.oldest) / PERIODS_MAX >= limits.ageing_period;
-        bytes >= index_bytes
-            && (is_overdue
-                || bytes >= limits.aged_unsaved_bytes
-                    && age(&mut self.waiting_since) >= limits.ageing_period)
+        is_overdue
+            || bytes >= limits.aged_unsaved_bytes
+                && age(&mut self.waiting_since) >= limits.ageing_period
     }
 
     /// The bytes that a member should save before it stops. 0 if the last checkpoint has failed, so

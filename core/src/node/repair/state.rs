@@ -85,7 +85,7 @@ impl StateHealth {
         };
         Some(format!(
             "{what}, so this member applies no entries until another member has sent its data. \
-             Start all members, and upgrade those that lack peer protocol 6. If none has the data, \
+             Start all members. If none has the data, \
              restore a backup, or run `util salvage`"
         ))
     }

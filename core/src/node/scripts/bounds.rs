@@ -89,7 +89,7 @@ fn a_small_delete_of_large_values_causes_one_checkpoint_after_a_while() {
     let limits = Limits::default();
     let mut unsaved = Unsaved::new(&limits);
     let is_aged = |unsaved: &mut Unsaved, seconds, replaced| {
-        unsaved.is_aged(Instant(0) + Duration::from_secs(seconds), replaced, 0, &limits)
+        unsaved.is_aged(Instant(0) + Duration::from_secs(seconds), replaced, &limits)
     };
     unsaved.grow(1000);
     assert!(!is_aged(&mut unsaved, 0, 1 << 30) && !is_aged(&mut unsaved, 30, 1 << 30));

@@ -123,15 +123,7 @@ impl Summary {
 
     pub(super) fn hello(&self) -> PeerHello {
         let (incarnation, last, birth) = (self.run, self.disk.last(), self.disk.birth);
-        PeerHello {
-            incarnation,
-            last,
-            birth,
-            checks_terms: true,
-            reads_changes: true,
-            buffers_chunks: true,
-            knows_raise: true,
-        }
+        PeerHello { incarnation, last, birth, checks_terms: true, knows_raise: true }
     }
 
     pub(super) fn leads(&self) -> bool {

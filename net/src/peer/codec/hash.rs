@@ -1,6 +1,4 @@
-//! Encodes and decodes the messages for comparing hashes, as `net/PEER.md` defines them. They are
-//! sent only over links with protocol 2, because a member with protocol 1 would take them for
-//! damage.
+//! Encodes and decodes the messages for comparing hashes, as `net/PEER.md` defines them.
 //!
 //! Worked example: the answer "compacted" has 17 bytes: its number, the newest revision, and 02.
 

@@ -1,4 +1,4 @@
-//! Encodes and decodes the messages of a member that cannot follow the log (protocol 10).
+//! Encodes and decodes the messages of a member that cannot follow the log.
 //!
 //! Worked example: `IsWhole { number: 7 }` is the byte 06, followed by the number in eight bytes.
 

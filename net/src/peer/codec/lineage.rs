@@ -1,4 +1,4 @@
-//! Encodes and decodes what members use to compare logs by content (protocol 8): the fingerprints
+//! Encodes and decodes what members use to compare logs by content: the fingerprints
 //! in a Raft message (`Proof`), and the summary of a log.
 
 use std::num::NonZeroU64;

@@ -1,5 +1,4 @@
-//! Encodes and decodes the messages of repairs, as `net/PEER.md` defines them. They are sent only
-//! over links with protocol 6.
+//! Encodes and decodes the messages of repairs, as `net/PEER.md` defines them.
 //!
 //! Worked example: a request for a snapshot has 9 bytes: 05, and the index that the snapshot must include.
 

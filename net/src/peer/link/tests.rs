@@ -1,9 +1,8 @@
 //! Tests with two connected links: they open, or both learn why the handshake was refused.
 
 use super::*;
-use holdfast_core::id::{LeaseId, Position, Revision, Term};
-use holdfast_core::message::repair::Repair;
-use holdfast_core::message::{HashAsk, LeaseAsk};
+use holdfast_core::id::{LeaseId, Position, Term};
+use holdfast_core::message::LeaseAsk;
 
 fn member(cluster: u64, member: u64) -> LocalPeer {
     let hello = PeerHello {
@@ -11,8 +10,6 @@ fn member(cluster: u64, member: u64) -> LocalPeer {
         last: Position::new(member, 1),
         birth: member,
         checks_terms: true,
-        reads_changes: true,
-        buffers_chunks: true,
         knows_raise: true,
     };
     LocalPeer {
@@ -213,36 +210,36 @@ fn a_message_over_the_bound_is_not_sent() {
     assert_eq!(dialer.output_len(), 0);
 }
 
+/// The link that accepts a peer which knows the protocols 1 to `newest`, and its events.
+fn accepting(newest: u16) -> (Link, Vec<LinkEvent>) {
+    let mut hello = BytesMut::new();
+    write_frame(Kind::Hello, &mut hello, |out| {
+        out.put_u16_le(1);
+        out.put_u16_le(newest);
+        [1, 1, 2, 100].into_iter().for_each(|number| out.put_u64_le(number));
+        codec::put_position(Position::new(1, 1), out);
+        out.put_u64_le(1);
+        put_texts(&[], out);
+    });
+    let mut acceptor = Link::open(Role::Acceptor, member(1, 2), LinkOptions::to(None));
+    let mut events = Vec::new();
+    acceptor.receive(&hello, &mut events);
+    (acceptor, events)
+}
+
+#[test]
+fn a_peer_before_the_last_release_is_refused_with_the_way_to_upgrade() {
+    let (_, events) = accepting(PROTOCOLS.0 - 1);
+    let [LinkEvent::Closed(refusal)] = &events[..] else { panic!("{events:?}") };
+    assert!(refusal.to_string().ends_with("older member first, one release at a time"));
+}
+
 #[test]
 fn a_peer_gets_nothing_that_its_protocol_lacks() {
-    let hash =
-        Message::HashAsk(HashAsk { number: 1, revision: Revision(9), compacted: Revision(-1) });
-    for (newest, taken) in [(1, Err(SendError::TooOld)), (2, Ok(())), (3, Ok(()))] {
-        let mut hello = BytesMut::new();
-        write_frame(Kind::Hello, &mut hello, |out| {
-            out.put_u16_le(1);
-            out.put_u16_le(newest);
-            [1, 1, 2, 100].into_iter().for_each(|number| out.put_u64_le(number));
-            codec::put_position(Position::new(1, 1), out);
-            out.put_u64_le(1);
-            put_texts(&[], out);
-        });
-        let mut acceptor = Link::open(Role::Acceptor, member(1, 2), LinkOptions::to(None));
-        let mut events = Vec::new();
-        acceptor.receive(&hello, &mut events);
-        assert!(matches!(events[..], [LinkEvent::Opened { .. }]), "{events:?}");
-        assert_eq!(acceptor.send(&hash), taken, "protocol {newest}");
-        let repair = Message::Repair(Repair::AskEntries { number: 1, from: None });
-        assert_eq!(acceptor.send(&repair), Err(SendError::TooOld));
-        let note = Message::Space(holdfast_core::message::SpaceNote::HasRoom);
-        assert_eq!(acceptor.send(&note), Err(SendError::TooOld));
-        assert_eq!(acceptor.send(&Message::Summary(Default::default())), Err(SendError::TooOld));
+    let note = Message::Health(HealthNote::SavesVote { term: Term(1), candidate: MemberId(1) });
+    for (newest, taken) in [(11, Err(SendError::TooOld)), (12, Ok(()))] {
+        let (mut acceptor, _) = accepting(newest);
+        assert_eq!(acceptor.send(&note), taken, "protocol {newest}");
         assert_eq!(acceptor.send(&ask(1)), Ok(()));
-        let plain = RaftMessage::new(RaftKind::Heartbeat, MemberId(2), MemberId(1), Term(1));
-        let proven = RaftMessage { proof: Some(Default::default()), ..plain.clone() };
-        let (mut expected, _) = (BytesMut::new(), acceptor.take_output());
-        codec::encode_frame(&Message::Raft(plain), &mut expected);
-        assert_eq!(acceptor.send(&Message::Raft(proven)), Ok(()));
-        assert_eq!(acceptor.take_output(), expected, "it would not know the flag of a proof");
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! `dialler.rs` decides when such a connection is used for sending.
 //!
-//! Law: a caller (a peer that has dialled) gets messages only if it knows protocol 10, and its
+//! Law: a caller (a peer that has dialled) gets messages only if its
 //! Hello says that it is no clone. A peer that this member would dial only with TLS gets them only
 //! over TLS. The caller must also name one of its URLs in the member list. Otherwise a copy of its
 //! disk on another machine could take its place without being dialled.
@@ -29,7 +29,7 @@ use super::{Peers, Queue};
 /// The process at the other end of an accepted connection.
 pub(super) struct Caller {
     pub hello: PeerHello,
-    /// Why this member must not send over this connection, if so: the peer runs an earlier release,
+    /// Why this member must not send over this connection, if so: the Hello is incomplete,
     /// may be a clone, or has connected without the TLS that its URLs demand.
     lack: Option<&'static str>,
     /// The addresses in the caller's Hello.
@@ -82,7 +82,7 @@ impl<'a> Call<'a> {
         let places = queue.places.borrow().all();
         let lacks_tls = security == Security::Plain && places.iter().all(|place| is_secure(place));
         let lack = match link.peer_standing().and_then(|standing| standing.may_be_clone) {
-            None => Some("the peer is of an earlier release"),
+            None => Some("the peer has not said whether it may be a clone"),
             Some(true) => Some("the peer may be a clone"),
             Some(false) if lacks_tls => Some("that connection lacks TLS"),
             Some(false) => None,

@@ -115,7 +115,7 @@ impl<'a, R: Runtime> Talk<'a, R> {
     fn encode_queued(&mut self) {
         for message in self.queue.messages.borrow_mut().drain(..) {
             match self.link.send(&message) {
-                // `TooOld`: the peer's release lacks this message (hash comparison or repair). The
+                // `TooOld`: the peer's release lacks this message. The
                 // message is dropped, as for a disconnected peer.
                 Ok(()) | Err(SendError::TooOld) => {}
                 Err(SendError::TooLarge | SendError::NotOpen) => {
@@ -228,7 +228,6 @@ impl<'a, R: Runtime> Talk<'a, R> {
     fn is_hello_outdated(&self) -> bool {
         self.link.role() == Role::Dialer
             && self.queue.route.get() != Route::Usual
-            && self.link.peer_standing().is_some_and(|standing| standing.may_be_clone.is_some())
             && self.link.own_standing().may_be_clone != Some(self.may_be_clone())
     }
 

@@ -75,15 +75,8 @@ impl Observer for Complaints {
 
 fn local(member: u64) -> LocalPeer {
     let (incarnation, last) = (Incarnation(member), Position::default());
-    let hello = PeerHello {
-        incarnation,
-        last,
-        birth: member,
-        checks_terms: true,
-        reads_changes: true,
-        buffers_chunks: true,
-        knows_raise: true,
-    };
+    let hello =
+        PeerHello { incarnation, last, birth: member, checks_terms: true, knows_raise: true };
     let urls = vec!["other:2380".to_string()];
     LocalPeer { cluster: ClusterId(9), member: MemberId(member), hello, urls }
 }

@@ -12,31 +12,15 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::data_files::Formats;
 use crate::values::sealed::Sealed;
 
 /// The number of files that are merged into one.
 const TOGETHER: usize = 8;
 
-/// Chooses the files to rewrite, if any. Their records total at most `bytes_max` bytes. Only a
-/// single compressed file that older members cannot read may be larger.
-pub(crate) fn choose(
-    value_files: &[Arc<Sealed>],
-    bytes_max: u64,
-    formats: Formats,
-) -> Option<Range<usize>> {
+/// Chooses the files to rewrite, if any. Their records total at most `bytes_max` bytes.
+pub(crate) fn choose(value_files: &[Arc<Sealed>], bytes_max: u64) -> Option<Range<usize>> {
     let sizes: Vec<u64> = value_files.iter().map(|value_file| value_file.footer.kv_bytes).collect();
-    let is_unreadable =
-        |at: &usize| formats == Formats::First && value_files[*at].footer.is_compressed;
-    let Some(first) = (0..value_files.len()).find(is_unreadable) else {
-        return small_group(&sizes, bytes_max / (2 * TOGETHER as u64));
-    };
-    let mut bytes = sizes[first];
-    let more = (first + 1..value_files.len()).take_while(|at| {
-        bytes += sizes[*at];
-        is_unreadable(at) && bytes <= bytes_max
-    });
-    Some(first..first + 1 + more.count())
+    small_group(&sizes, bytes_max / (2 * TOGETHER as u64))
 }
 
 /// Finds the newest `TOGETHER` adjacent files that are each smaller than `small_bytes`, and whose

@@ -8,11 +8,10 @@ use holdfast_core::support::rng::Rng;
 use super::{Pair, RECEIVER};
 
 /// A pair whose sender has begun to send a file of many chunks.
-fn sending(buffers_chunks: bool, rng: &mut Rng) -> Pair {
+fn sending(rng: &mut Rng) -> Pair {
     let mut pair = Pair::new(rng);
     (0..600).for_each(|_| pair.rigs[0].absorb(rng));
     pair.rigs[0].checkpoint();
-    pair.rigs[0].engine.set_buffering(RECEIVER, buffers_chunks);
     pair.ship(5);
     pair
 }
@@ -47,10 +46,10 @@ fn widest_window(pair: &mut Pair, round_trips_per_period: u32, rng: &mut Rng) ->
 }
 
 #[test]
-fn only_a_fast_link_to_a_receiver_that_buffers_chunks_gets_a_wide_window() {
-    for (buffers_chunks, round_trips, expected) in [(true, 25, 16), (true, 2, 2), (false, 25, 1)] {
+fn only_a_fast_link_gets_a_wide_window() {
+    for (round_trips, expected) in [(25, 16), (2, 2)] {
         let rng = &mut Rng::new(1);
-        let mut pair = sending(buffers_chunks, rng);
+        let mut pair = sending(rng);
         assert_eq!(widest_window(&mut pair, round_trips, rng), expected, "{} chunks", pair.chunks);
         assert_eq!(pair.chunks, pair.places.len() as u64, "no chunk is sent twice");
     }
@@ -60,7 +59,7 @@ fn only_a_fast_link_to_a_receiver_that_buffers_chunks_gets_a_wide_window() {
 fn a_window_survives_lost_and_repeated_messages() {
     let widths = (0..8).map(|seed| {
         let rng = &mut Rng::new(seed);
-        let mut pair = sending(true, rng);
+        let mut pair = sending(rng);
         pair.faults = (1 + seed / 2, 10);
         widest_window(&mut pair, 15, rng)
     });
@@ -73,7 +72,6 @@ fn a_slow_link_carries_each_chunk_once_unless_it_loses_one() {
     for (busy, delay, lost) in [(3, 0, None), (9, 1, None), (0, 4, None), (3, 1, Some(5))] {
         let rng = &mut Rng::new(1);
         let mut pair = Pair::new(rng);
-        pair.rigs[0].engine.set_buffering(RECEIVER, true);
         pair.ship(5);
         let (mut queues, mut free, mut sent) = ([VecDeque::new(), VecDeque::new()], [0, 0], 0);
         for period in 0..10_000 {

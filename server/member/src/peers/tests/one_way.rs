@@ -145,7 +145,7 @@ fn one_connection_carries_large_messages_both_ways_and_both_logs_name_the_direct
 #[test]
 fn a_caller_that_must_get_no_messages_is_logged_with_the_reason() {
     for (url, may_be_clone, reason) in [
-        ("http://nowhere:1", None, "earlier release"),
+        ("http://nowhere:1", None, "has not said"),
         ("http://nowhere:1", Some(true), "may be a clone"),
         ("https://nowhere:1", Some(false), "lacks TLS"),
     ] {
