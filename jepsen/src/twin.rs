@@ -26,7 +26,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use clap::Parser;
+use clap::Args;
 
 use crate::harness;
 use crate::harness::{Cluster, Folder, Side};
@@ -38,8 +38,7 @@ use run::{Outcome, Source};
 use script::{Script, Setting};
 
 /// The options of a comparison between etcd and Holdfast.
-#[derive(Clone, Debug, Parser)]
-#[command(name = "twin", about = "The same requests to a real etcd and to Holdfast")]
+#[derive(Clone, Debug, Args)]
 pub struct Options {
     /// Seed of the generated requests.
     #[arg(long, default_value_t = 1)]
