@@ -37,7 +37,7 @@ struct Access {
     position: usize,
     /// The values that the operation has seen in the register, by a read or by a successful compare.
     found: Vec<Option<String>>,
-    /// The expected value of a compare that failed.
+    /// A value that the register did not have: a swap has compared it with this value, and failed.
     not_found: Option<String>,
     written: Option<Option<String>>,
 }
