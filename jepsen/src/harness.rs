@@ -1,6 +1,6 @@
 //! Runs clusters of real processes on this machine: Holdfast, or a real etcd.
 //!
-//! The kill test, the command `twin`, the tests of the program `holdfast` and the comparison of
+//! The fault test, the command `twin`, the tests of the program `holdfast` and the comparison of
 //! costs all use this harness. It has no workloads, and judges no answers.
 //!
 //! | type | what it owns |

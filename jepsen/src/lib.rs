@@ -1,21 +1,18 @@
 //! Tests of real processes from the outside.
 //!
-//! The [`harness`] runs clusters of Holdfast or of etcd. The [`kill`] test kills members while
-//! clients write, and checks that no acknowledged write is lost. The test [`faults`] injects faults
-//! of many kinds, and lets checkers judge the answers. The [`twin`] compares Holdfast's answers with
-//! those of a real etcd.
+//! The [`harness`] runs clusters of Holdfast or of etcd. The test [`faults`] injects faults of many
+//! kinds, and lets checkers judge the answers. The [`twin`] compares Holdfast's answers with those
+//! of a real etcd.
 //!
 //! The program `holdfast-jepsen` runs the long tests. `cargo test` runs short ones from
 //! `server/tests/process`. This crate does not depend on the server, so a change of the server does
 //! not rebuild it.
 
 pub mod client;
-pub mod command_line;
 pub mod dice;
 pub mod faults;
 pub mod files;
 pub mod harness;
-pub mod kill;
 pub mod power;
 pub mod sweep;
 pub mod takeover;

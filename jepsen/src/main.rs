@@ -1,26 +1,20 @@
-//! The program `holdfast-jepsen`, which runs the fault test, the kill test, the power test,
-//! the take-over test, the test of file procedures or the twin.
+//! The program `holdfast-jepsen`, which runs the fault test, the power test, the take-over test,
+//! the test of file procedures or the twin.
 //!
 //! ```text
 //! cargo run -p holdfast-jepsen -- faults --minutes 10
-//! cargo build --release -p holdfast-server
-//! cargo run --release -p holdfast-jepsen -- kill --binary target/release/holdfast
 //! cargo run --release -p holdfast-jepsen -- twin --seed 1 --requests 300
 //! ```
 //!
-//! The exit code of `kill` is 0 if no acknowledged write was lost, 1 if one was lost or nothing was
-//! tested, 2 if the arguments are invalid, and 130 after an interruption. With code 1, the program
-//! also prints the evidence. In every case the members end with the program.
-//!
-//! `faults`, `files`, `power` and `takeover` have the same exit codes. [`twin::main`] has the exit codes of `twin`.
+//! The exit code is 0 if the test has passed, 1 if it has failed or nothing was tested, 2 if the
+//! arguments are invalid, and 130 after an interruption. In every case the members end with the
+//! program. [`twin::main`] has the exit codes of `twin`.
 
 use std::io::Write;
 use std::process::ExitCode;
 
 use clap::Parser;
-use holdfast_jepsen::command_line::Command;
 use holdfast_jepsen::harness::{kill_all, kill_all_at_exit};
-use holdfast_jepsen::kill::{Options, run};
 use holdfast_jepsen::{faults, files, power, takeover, twin};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -28,8 +22,10 @@ use tokio::signal::unix::{SignalKind, signal};
 #[derive(Parser)]
 #[command(name = "holdfast-jepsen")]
 enum Test {
-    #[command(flatten)]
-    Other(Command),
+    /// Sends the same requests to a real etcd and to Holdfast, and compares the answers.
+    Twin(twin::Options),
+    /// Injects faults of many kinds while clients work, and checks what the clients have seen.
+    Faults(faults::Options),
     /// Copies, moves, links and restores the files of etcd and of Holdfast with the usual tools.
     Files(files::Options),
     /// Cuts the power under real file systems, and checks that no acknowledged write is lost.
@@ -52,12 +48,8 @@ fn main() -> ExitCode {
         eprintln!("sh does not start, so members may outlive a kill of this program: {cause}");
     }
     match command {
-        Test::Other(Command::Kill(flags)) => {
-            let (options, temporary) = flags.into_options();
-            run_kill_test(&options, temporary)
-        }
-        Test::Other(Command::Twin(options)) => twin::main(&options),
-        Test::Other(Command::Faults(options)) => run_fault_test(options),
+        Test::Twin(options) => twin::main(&options),
+        Test::Faults(options) => run_fault_test(options.checked().unwrap_or_else(|it| it.exit())),
         Test::Files(options) => run_blocking_test(move || files::main(&options)),
         Test::Power(options) => run_blocking_test(move || power::main(&options)),
         Test::Takeover(options) => run_blocking_test(move || takeover::main(&options)),
@@ -120,29 +112,4 @@ fn until_signal<T>(test: impl Future<Output = T>) -> Option<T> {
             outcome = test => Some(outcome),
         }
     })
-}
-
-fn run_kill_test(options: &Options, temporary: bool) -> ExitCode {
-    println!(
-        "{} members of {} in {}, seed {}",
-        options.members,
-        options.binary.display(),
-        options.dir.display(),
-        options.seed
-    );
-    match until_signal(run(options, &mut |line| println!("{line}"))) {
-        Some(Ok(report)) => {
-            println!("{report}");
-            if temporary {
-                // Errors are ignored, because leftover files do no harm.
-                let _ = std::fs::remove_dir_all(&options.dir);
-            }
-            ExitCode::SUCCESS
-        }
-        Some(Err(evidence)) => {
-            println!("FAILED in {}, seed {}\n{evidence}", options.dir.display(), options.seed);
-            ExitCode::FAILURE
-        }
-        None => ExitCode::from(130),
-    }
 }

@@ -10,6 +10,7 @@ mod cycles;
 #[cfg(test)]
 mod examples;
 mod leases;
+mod ledger;
 mod linearizability;
 mod locks;
 mod revisions;
@@ -29,7 +30,7 @@ pub(crate) struct Checker {
     pub check: fn(&[Operation]) -> Verdict,
 }
 
-pub(crate) const CHECKERS: [Checker; 8] = [
+pub(crate) const CHECKERS: [Checker; 9] = [
     linearizability::CHECKER,
     cycles::CHECKER,
     sets::CHECKER,
@@ -38,6 +39,7 @@ pub(crate) const CHECKERS: [Checker; 8] = [
     watches::CHECKER,
     caches::CHECKER,
     leases::CHECKER,
+    ledger::CHECKER,
 ];
 
 #[derive(Debug, Default)]

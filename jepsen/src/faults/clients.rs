@@ -119,15 +119,15 @@ async fn run(
     within("a watcher has not caught up", watchers.join_all()).await.map(drop)
 }
 
-/// Reads all keys of an operation history from every member at an earlier revision.
-pub(super) async fn read_at(
+/// Reads all keys of an operation history from every member.
+pub(super) async fn read_all(
     setting: Setting,
-    revision: i64,
-) -> (Vec<Operation>, Result<(), String>) {
+    consistency: Consistency,
+) -> (Vec<Operation>, Result<i64, String>) {
     let shared = Shared::new(setting);
     let mut session = Session::new(shared.clone(), 0);
-    let outcome = read_every_member(&mut session, Consistency::AtRevision(revision)).await;
-    (shared.operations.take(), outcome.map(drop))
+    let outcome = read_every_member(&mut session, consistency).await;
+    (shared.operations.take(), outcome)
 }
 
 async fn wait_for_expiry(session: &mut Session) {

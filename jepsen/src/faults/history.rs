@@ -23,6 +23,7 @@ pub(super) mod area {
     pub const COUNTER: &str = "lock/counter";
     pub const SERIALIZABLE: &str = "serializable/";
     pub const PODS: &str = "pod/";
+    pub const LEDGER: &str = "ledger/";
 }
 
 /// One request of a client, with its outcome. Times count from the beginning of the round.
@@ -129,6 +130,8 @@ pub(crate) struct Version {
     pub revision: i64,
     /// The revision at which the key was created, or 0 if the answer does not have it.
     pub created: i64,
+    /// The number of puts since the key was created, or 0 if the answer does not have it.
+    pub puts: i64,
     pub lease: i64,
 }
 

@@ -69,6 +69,7 @@ impl<'a> Injector<'a> {
         faults: &[Fault],
         happened: &mut Vec<Fault>,
     ) -> Result<(), String> {
+        let is_quick = self.testbed.plan.kills.is_some();
         self.episode = faults.to_vec();
         self.leader = self.find_leader().await.unwrap_or(0);
         for fault in faults.iter().filter(|fault| **fault != Fault::Restore) {
@@ -78,7 +79,13 @@ impl<'a> Injector<'a> {
                 Some(text) => self.note(*fault, begin, text),
                 None => drop(happened.pop()),
             }
-            self.rest(Duration::from_millis(400)).await?;
+            if !is_quick {
+                self.rest(Duration::from_millis(400)).await?;
+            }
+        }
+        if is_quick {
+            let longest = if faults.contains(&Fault::Pause) { 1_800 } else { 300 };
+            return self.rest(Duration::from_millis(longest)).await;
         }
         sleep(Duration::from_millis(900)).await;
         self.rest(Duration::from_millis(1_500)).await?;

@@ -66,6 +66,16 @@ pub enum Fault {
     PowerCutAll,
 }
 
+/// The faults of `--kills`, in the order of their injection. Each comes in every n-th episode.
+/// The second kill may take the majority.
+pub(super) const KILL_CYCLE: [(Fault, u32); 5] = [
+    (Fault::Compaction, 25),
+    (Fault::Pause, 8),
+    (Fault::KillAll, 10),
+    (Fault::Kill, 1),
+    (Fault::Kill, 3),
+];
+
 impl Fault {
     /// Whether the fault removes data or a member. At most one such fault is active at a time.
     pub(super) fn takes_data(self) -> bool {
@@ -155,6 +165,8 @@ pub enum Workload {
     Serializable,
     /// Caches that list in pages and then watch, as Kubernetes does.
     Kubernetes,
+    /// A heavy load of puts, deletes and swaps, whose keys stay until the end.
+    Ledger,
 }
 
 /// Where a member's log is stored.

@@ -3,9 +3,10 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
+use clap::error::ErrorKind;
 use clap::{Parser, ValueEnum, value_parser};
 
-use super::kinds::{Fault, Placement, Workload, given_or_all, name, names};
+use super::kinds::{Fault, KILL_CYCLE, Placement, Workload, given_or_all, name, names};
 
 /// The options of a run.
 #[derive(Clone, Debug, Parser)]
@@ -24,9 +25,9 @@ pub struct Options {
     /// An upgrade does not go back. Use this if the earlier program cannot read the present files.
     #[arg(long)]
     pub one_way: bool,
-    /// The sizes of cluster that rounds choose from.
+    /// The sizes of cluster that rounds choose from. Sizes below 3 need --kills.
     #[arg(long, value_name = "LIST", value_delimiter = ',', default_value = "3,5")]
-    #[arg(value_parser = value_parser!(u8).range(3..=9))]
+    #[arg(value_parser = value_parser!(u8).range(1..=9))]
     pub members: Vec<u8>,
     /// The faults that rounds choose from; by default all.
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
@@ -34,7 +35,11 @@ pub struct Options {
     /// Injects only one kind of fault in each round, so that the table shows the cost of each kind.
     #[arg(long)]
     pub alone: bool,
-    /// The workloads that rounds choose from; by default all.
+    /// Each round kills members this many times in quick succession, under the workload `ledger`.
+    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
+    #[arg(conflicts_with_all = ["faults", "alone", "workloads", "seconds", "stock_clients"])]
+    pub kills: Option<u32>,
+    /// The workloads that rounds choose from; by default all but `ledger`.
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     pub workloads: Vec<Workload>,
     /// The possible locations of a member's log; by default all.
@@ -71,6 +76,9 @@ pub struct Options {
     /// Goes on after a failed round.
     #[arg(long)]
     pub keep_going: bool,
+    /// More flags for the members.
+    #[arg(last = true)]
+    pub flags: Vec<String>,
 }
 
 /// Whether rounds use TLS.
@@ -99,15 +107,33 @@ impl Options {
     /// Parses the flags that follow `faults` on the command line.
     pub fn from_flags(flags: impl IntoIterator<Item: Into<OsString>>) -> Result<Options, String> {
         let words = ["faults".into()].into_iter().chain(flags.into_iter().map(Into::into));
-        Options::try_parse_from::<_, OsString>(words).map_err(|error| error.to_string())
+        let options = Options::try_parse_from::<_, OsString>(words).and_then(Options::checked);
+        options.map_err(|error| error.to_string())
+    }
+
+    /// Refuses a cluster that is too small for its faults.
+    pub fn checked(self) -> Result<Options, clap::Error> {
+        if self.kills.is_none() && self.members.iter().any(|size| *size < 3) {
+            let text = "invalid value for '--members <LIST>': sizes below 3 need --kills\n";
+            return Err(clap::Error::raw(ErrorKind::InvalidValue, text));
+        }
+        Ok(self)
     }
 
     pub(super) fn faults(&self) -> Vec<Fault> {
-        given_or_all(&self.faults)
+        match self.kills {
+            Some(_) => given_or_all(&KILL_CYCLE.map(|(fault, _)| fault)),
+            None => given_or_all(&self.faults),
+        }
     }
 
     pub(super) fn workloads(&self) -> Vec<Workload> {
-        given_or_all(&self.workloads)
+        if self.kills.is_some() {
+            return vec![Workload::Ledger];
+        }
+        let mut workloads = given_or_all(&self.workloads);
+        workloads.retain(|it| *it != Workload::Ledger || self.workloads.contains(it));
+        workloads
     }
 
     pub(super) fn placements(&self) -> Vec<Placement> {
@@ -128,7 +154,8 @@ impl Options {
             ("stock-clients", Some(names(&self.stock_clients))),
             ("tls", (self.tls != TlsUse::Mixed).then(|| name(&self.tls))),
             ("network", (self.network != Network::Auto).then(|| name(&self.network))),
-            ("seconds", Some(self.seconds.to_string())),
+            ("seconds", self.kills.is_none().then(|| self.seconds.to_string())),
+            ("kills", self.kills.map(|kills| kills.to_string())),
         ];
         let flags = flags.into_iter().filter_map(|(flag, value)| {
             Some(format!(" --{flag} {}", quoted(value.filter(|value| !value.is_empty())?)))
@@ -137,7 +164,10 @@ impl Options {
         let switches =
             switches.iter().filter(|(_, is_on)| *is_on).map(|(is, _)| format!(" --{is}"));
         let flags = String::from_iter(flags.chain(switches));
-        format!("cargo run -p holdfast-jepsen -- faults{flags} --seed {seed} --rounds 1")
+        let more =
+            String::from_iter(self.flags.iter().map(|it| format!(" {}", quoted(it.clone()))));
+        let more = if more.is_empty() { more } else { format!(" --{more}") };
+        format!("cargo run -p holdfast-jepsen -- faults{flags} --seed {seed} --rounds 1{more}")
     }
 }
 
@@ -153,7 +183,9 @@ mod tests {
 
     #[test]
     fn flags_that_would_test_nothing_are_refused() {
-        for line in ["--rounds 0", "--minutes 0", "--seconds 0", "--members 3,2", "--faults fire"] {
+        let lines = ["--rounds 0", "--minutes 0", "--seconds 0", "--members 3,2", "--faults fire"];
+        let kills = ["--kills 0", "--kills 1 --members 0", "--kills 1 --members 10"];
+        for line in lines.into_iter().chain(kills) {
             let refusal = Options::from_flags(line.split(' ')).expect_err(line);
             assert!(refusal.contains("invalid value"), "{refusal}");
         }
@@ -165,5 +197,8 @@ mod tests {
         let command = Options::from_flags(flags).expect("they are valid").repeat(7);
         let end = "--binary 'a b' --members 3,5 --faults kill,loss --seconds 20 --alone --seed 7 --rounds 1";
         assert!(command.ends_with(end), "{command}");
+        let line = "--members 1 --kills 9 --seed 7 --rounds 1 -- --pre-vote";
+        let command = Options::from_flags(line.split(' ')).expect("they are valid").repeat(7);
+        assert!(command.ends_with(line), "{command}");
     }
 }

@@ -30,6 +30,10 @@ pub(super) struct Plan {
     pub placements: Vec<Placement>,
     pub workloads: Vec<Workload>,
     pub faults: Vec<Fault>,
+    /// The number of episodes in a round of `--kills`.
+    pub kills: Option<u32>,
+    /// More flags for the members.
+    pub flags: Vec<String>,
 }
 
 /// The faults and settings that the tested program and this machine support.
@@ -82,6 +86,8 @@ impl Plan {
             placements,
             workloads,
             faults,
+            kills: options.kills,
+            flags: options.flags.clone(),
         }
     }
 
@@ -151,5 +157,12 @@ mod tests {
         assert_eq!(BTreeSet::from_iter(mixed.iter().flat_map(|is| &is.placements)).len(), 5);
         assert!(mixed.iter().all(|plan| !(plan.has(Fault::Loss) && plan.has_namespaces)));
         assert!(mixed.iter().all(|plan| !(plan.has(Fault::Upgrade) && plan.has(Fault::Restore))));
+    }
+
+    #[test]
+    fn only_rounds_of_kills_have_the_ledger_by_default() {
+        assert!(plans(&[]).iter().all(|plan| !plan.workloads.contains(&Workload::Ledger)));
+        let kills = plans(&["--kills", "9"]);
+        assert!(kills.iter().all(|is| is.workloads == [Workload::Ledger] && is.faults.len() == 4));
     }
 }

@@ -4,6 +4,9 @@
 //! A restore discards acknowledged writes. So it ends one operation history and begins the next,
 //! and the checkers judge each history alone. The restored members are read at the revision of the
 //! snapshot, and these reads belong to the history that has ended.
+//!
+//! A round of `--kills` has many short episodes, so its cluster ages. Its final reads come after one
+//! more kill of all members.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,10 +15,10 @@ use std::time::Duration;
 use holdfast_report::{Finding, Member};
 
 use super::checkers::CHECKERS;
-use super::clients::{Clients, Setting, read_at};
-use super::history::Operation;
+use super::clients::{Clients, Setting, read_all};
+use super::history::{Consistency, Operation};
 use super::injector::Injector;
-use super::kinds::Fault;
+use super::kinds::{Fault, KILL_CYCLE};
 use super::observer::Observer;
 use super::page;
 use super::plan::{Plan, shuffled};
@@ -113,6 +116,9 @@ impl Round<'_> {
     async fn episodes(&mut self, length: Duration) -> Result<(), String> {
         self.injector.heal().await?;
         self.begin_history()?;
+        if let Some(kills) = self.plan.kills {
+            return self.kill_often(kills).await;
+        }
         let end = self.now() + length;
         let mut due = self.plan.faults.clone();
         loop {
@@ -130,15 +136,38 @@ impl Round<'_> {
             }
             let faults = self.combine(&possible);
             due.retain(|fault| !faults.contains(fault));
-            self.episode(&faults).await?;
-            // Retries, on its own, each fault that other faults have prevented (say, a compaction
-            // without a majority).
-            for fault in faults {
-                if self.record.missed(&[fault]).next().is_some() {
-                    self.episode(&[fault]).await?;
-                }
+            self.episode_with_retries(&faults).await?;
+        }
+    }
+
+    async fn kill_often(&mut self, kills: u32) -> Result<(), String> {
+        // Counts down, so that the last episode of even a short round has every fault.
+        for left in (0..kills).rev() {
+            self.injector.rest(Duration::from_millis(400)).await?;
+            let due = KILL_CYCLE.iter().filter(|(_, every)| left.is_multiple_of(*every));
+            self.episode_with_retries(&Vec::from_iter(due.map(|(fault, _)| *fault))).await?;
+        }
+        let setting = self.setting();
+        self.end_history(false).await?;
+        self.injector.inject(&[Fault::KillAll], &mut Vec::new()).await?;
+        self.injector.heal().await?;
+        let revision = self.read_ended(&setting, Consistency::Linearizable).await?;
+        // The checker compares the members only at equal revisions.
+        self.read_ended(&setting, Consistency::AtRevision(revision)).await?;
+        let last = self.record.histories.iter().flatten().next_back().and_then(Operation::answer);
+        self.injector.count_keys(revision, last.map_or(0, |read| read.seen.len())).await
+    }
+
+    /// Retries, on its own, each fault that other faults have prevented (say, a compaction without a
+    /// majority).
+    async fn episode_with_retries(&mut self, faults: &[Fault]) -> Result<(), String> {
+        self.episode(faults).await?;
+        for fault in faults {
+            if self.record.missed(&[*fault]).next().is_some() {
+                self.episode(&[*fault]).await?;
             }
         }
+        Ok(())
     }
 
     /// Chooses the first fault, and up to two more that go with it.
@@ -192,9 +221,18 @@ impl Round<'_> {
         self.injector.restore(&backup)?;
         self.injector.heal().await?;
         self.begin_history()?;
-        let (reads, outcome) = read_at(setting, backup.revision).await;
+        self.read_ended(&setting, Consistency::AtRevision(backup.revision)).await.map(|_| killed)
+    }
+
+    /// Adds a read of every member to the history that has ended. Returns the last read's revision.
+    async fn read_ended(
+        &mut self,
+        setting: &Setting,
+        consistency: Consistency,
+    ) -> Result<i64, String> {
+        let (reads, outcome) = read_all(setting.clone(), consistency).await;
         self.record.histories.last_mut().expect("a history has just ended").extend(reads);
-        outcome.map(|()| killed)
+        outcome
     }
 
     fn begin_history(&mut self) -> Result<(), String> {

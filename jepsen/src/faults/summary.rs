@@ -66,6 +66,11 @@ impl Summary {
         self.faults.values().map(|fault| fault.injected).sum()
     }
 
+    /// The number of operations that a checker has judged.
+    pub fn judged(&self, checker: &str) -> usize {
+        self.checkers.get(checker).map_or(0, |totals| totals.judged)
+    }
+
     /// Notes a fault that a round has planned and not injected.
     pub(super) fn miss(&mut self, fault: Fault) {
         self.faults.entry(fault).or_default().was_missed = true;

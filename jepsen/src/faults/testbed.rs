@@ -267,7 +267,8 @@ impl<'a> Testbed<'a> {
         command.args(["--listen-peer-urls", &peer_url, "--initial-cluster-state"]);
         command
             .arg(if member.has_joined { "existing" } else { "new" })
-            .args(self.newer_flags(program));
+            .args(self.newer_flags(program))
+            .args(&self.plan.flags);
         if let Some(library) =
             self.programs.clock.as_ref().filter(|_| self.plan.has(Fault::ClockJump))
         {
@@ -292,7 +293,12 @@ impl<'a> Testbed<'a> {
             ("--experimental-auto-replace", plan.has_auto_replace.then(|| "true".to_owned())),
             ("--experimental-scrub-interval", has_damage.then(|| "1s".to_owned())),
         ];
-        let known = flags.into_iter().filter(|(flag, _)| program.knows(flag));
+        // A flag that the user gives is left out, because its two names must not disagree.
+        let is_given = |flag: &str| {
+            let name = flag.trim_start_matches("--").trim_start_matches("experimental-");
+            plan.flags.iter().any(|given| given.contains(name))
+        };
+        let known = flags.into_iter().filter(|(flag, _)| program.knows(flag) && !is_given(flag));
         known.filter_map(|(flag, value)| Some(format!("{flag}={}", value?))).collect()
     }
 

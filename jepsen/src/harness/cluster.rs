@@ -170,12 +170,10 @@ impl Cluster {
         self.take(at).map(Process::kill).ok_or_else(|| self.not_started(at))
     }
 
-    /// Kills these members at the same moment, and waits until they have ended. Returns the number
-    /// of those that had a process.
-    pub fn kill_together(&mut self, members: &[usize]) -> usize {
+    /// Kills these members at the same moment, and waits until they have ended.
+    pub fn kill_together(&mut self, members: &[usize]) {
         let victims: Vec<Process> = members.iter().filter_map(|at| self.take(*at)).collect();
         victims.iter().for_each(Process::signal_kill);
-        victims.len()
     }
 
     /// The exit status of a member's process, if that has ended by itself or by a signal.

@@ -4,4 +4,3 @@ mod discovery;
 pub mod members;
 mod peers;
 mod short_faults;
-mod short_kill;

@@ -20,7 +20,7 @@ struct Search {
     checkers: &'static [&'static str],
 }
 
-const SEARCHES: [Search; 6] = [
+const SEARCHES: [Search; 7] = [
     Search { bug: 0, flags: "--faults delay,slow-disk", checkers: &[] },
     Search {
         bug: 9,
@@ -30,6 +30,7 @@ const SEARCHES: [Search; 6] = [
     Search { bug: 39, flags: "--faults kill --workloads serializable", checkers: &["revisions"] },
     Search { bug: 43, flags: "--faults kill --workloads watches", checkers: &["watches"] },
     Search { bug: 38, flags: "--faults kill --workloads kubernetes", checkers: &["caches"] },
+    Search { bug: 38, flags: "--faults kill --workloads ledger", checkers: &["ledger"] },
     Search { bug: 60, flags: "--faults kill --workloads leases", checkers: &["leases"] },
 ];
 

@@ -6,13 +6,21 @@ use super::Checker;
 use crate::faults::history::{Answer, Call, Consistency, Operation, Outcome, Txn, Version};
 
 pub fn pair(key: &str, value: &str, revision: i64) -> Version {
-    Version { key: key.into(), value: Some(value.into()), revision, created: revision, lease: 0 }
+    Version {
+        key: key.into(),
+        value: Some(value.into()),
+        revision,
+        created: revision,
+        puts: 1,
+        lease: 0,
+    }
 }
 
 pub fn call(call: Call, revision: i64, seen: &[Version]) -> Operation {
     let mut answer = Answer { revision, seen: seen.to_vec(), ..Answer::default() };
     if let Call::Txn(Txn { writes, lease, .. }) = &call {
-        let version = |(key, value)| Version { key, value, revision, created: 0, lease: *lease };
+        let version =
+            |(key, value)| Version { key, value, revision, created: 0, puts: 0, lease: *lease };
         answer.written = writes.iter().cloned().map(version).collect();
     }
     let (began, ended, outcome) = (Duration::ZERO, Duration::ZERO, Outcome::Answered(answer));

@@ -1,5 +1,4 @@
-//! Checks the revisions in the answers of all workloads. It extends the rules of the kill test to
-//! transactions, lists and serializable reads.
+//! Checks the revisions in the answers of all workloads.
 //!
 //! Laws that are checked:
 //! 1. A linearizable call is answered at a revision that is at least that of every earlier answer.

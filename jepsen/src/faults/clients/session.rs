@@ -18,6 +18,9 @@ use crate::faults::observer::Observer;
 /// The timeout for a call.
 pub(super) const CALL_MAX: Duration = Duration::from_millis(1_500);
 
+/// The timeout for a list of all keys, of which the ledger has hundreds of thousands.
+const WHOLE_LIST_MAX: Duration = Duration::from_secs(10);
+
 pub(super) struct Session {
     pub shared: Rc<Shared>,
     pub dice: Dice,
@@ -83,14 +86,16 @@ impl Session {
     pub async fn call(&mut self, call: Call) -> Option<Answer> {
         let wire = self.wire().await?;
         let began = self.now();
-        let outcome = match timeout(CALL_MAX, wire.send(&call)).await {
+        let is_whole = matches!(&call, Call::List { prefix, .. } if prefix.is_empty());
+        let limit = if is_whole { WHOLE_LIST_MAX } else { CALL_MAX };
+        let outcome = match timeout(limit, wire.send(&call)).await {
             Ok(Ok(answer)) => Outcome::Answered(answer),
             // The lease is gone, or the revision is compacted or not reached yet.
             Ok(Err(status)) if matches!(status.code(), Code::NotFound | Code::OutOfRange) => {
                 Outcome::Refused(status.message().to_owned())
             }
             Ok(Err(status)) => Outcome::Unknown(status.message().to_owned()),
-            Err(_) => Outcome::Unknown(format!("no answer within {CALL_MAX:?}")),
+            Err(_) => Outcome::Unknown(format!("no answer within {limit:?}")),
         };
         let answer =
             if let Outcome::Answered(answer) = &outcome { Some(answer.clone()) } else { None };

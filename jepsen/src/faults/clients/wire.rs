@@ -135,6 +135,7 @@ impl Wire {
                     value,
                     revision: answer.revision,
                     created: 0,
+                    puts: 0,
                     lease: txn.lease,
                 })),
             }
@@ -221,6 +222,7 @@ impl Wire {
             value: Some(String::from_utf8_lossy(&pair.value).into_owned()),
             revision: pair.mod_revision,
             created: pair.create_revision,
+            puts: pair.version,
             lease: pair.lease,
         }
     }

@@ -2,7 +2,8 @@
 //!
 //! All clients wake at the same moments, and then make a few calls in a row. So their calls overlap
 //! although the load is low. Registers, lists and sets get new keys every few seconds, which keeps
-//! the values and the searches of the checkers small.
+//! the values and the searches of the checkers small. Only the clients of the ledger work all the
+//! time, so that kills meet writes under way.
 
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use crate::faults::kinds::Workload;
 /// The number of clients that run [`run`].
 pub(super) fn clients(workload: Workload) -> usize {
     match workload {
+        Workload::Ledger => 12,
         Workload::Registers => 5,
         Workload::Lists | Workload::Sets | Workload::Locks | Workload::Leases => 3,
         Workload::Watches | Workload::Serializable | Workload::Kubernetes => 2,
@@ -23,6 +25,7 @@ pub(super) fn clients(workload: Workload) -> usize {
 }
 
 pub(super) async fn run(workload: Workload, mut session: Session) {
+    let mut own_keys = Vec::new();
     while !session.is_ending() {
         let session = &mut session;
         // A step ends at its first call without an answer.
@@ -35,8 +38,9 @@ pub(super) async fn run(workload: Workload, mut session: Session) {
             Workload::Locks => count_under_lock(session).await,
             Workload::Serializable => read_serializably(session).await,
             Workload::Kubernetes => update_pod(session).await,
+            Workload::Ledger => use_ledger(session, &mut own_keys).await,
         };
-        if done.is_none() || session.dice.once_in(2) {
+        if workload != Workload::Ledger && (done.is_none() || session.dice.once_in(2)) {
             let beat = session.shared.setting.beat;
             let since_beat = (session.now().as_micros() % beat.as_micros()) as u64;
             sleep(beat - Duration::from_micros(since_beat)).await;
@@ -125,6 +129,35 @@ async fn update_pod(session: &mut Session) -> Option<()> {
     let value = (revision == 0 || !session.dice.once_in(3)).then(|| session.unique_value());
     let (guards, reads) = (vec![Guard::Modified(key.clone(), revision)], vec![key.clone()]);
     session.txn(Txn { guards, reads, writes: vec![(key, value)], lease: 0 }).await.map(drop)
+}
+
+/// Swaps one of twelve shared keys, or puts, reads or deletes a key that is written only once.
+/// `own` has the keys of this client that were acknowledged, and that it has not tried to delete.
+async fn use_ledger(session: &mut Session, own: &mut Vec<String>) -> Option<()> {
+    // The pauses grow with the age of the round, so that a long history fits into memory.
+    let pause = Duration::from_millis(8) + session.now() / 10_000;
+    sleep(session.dice.within(pause)).await;
+    let recent = if session.dice.once_in(4) { own.len() } else { own.len().min(50) };
+    let chosen = (recent > 0).then(|| own.len() - 1 - session.dice.below(recent as u64) as usize);
+    let value = session.unique_value();
+    match (session.dice.below(20), chosen) {
+        (0..=1, Some(at)) => session.call(Call::Get { key: own[at].clone() }).await.map(drop),
+        (2, Some(at)) => session.txn(Txn::delete(own.remove(at))).await.map(drop),
+        (3..=7, _) => {
+            let key = format!("{}shared-{}", area::LEDGER, session.dice.below(12));
+            let found = session.call(Call::Get { key: key.clone() }).await?;
+            let revision = found.pair(&key).map_or(0, |pair| pair.revision);
+            let guards = vec![Guard::Modified(key.clone(), revision)];
+            session.txn(Txn { guards, ..Txn::put(key, value) }).await.map(drop)
+        }
+        _ => {
+            let key = format!("{}{value}", area::LEDGER);
+            let length = if session.dice.once_in(250) { 20_000 } else { session.dice.below(173) };
+            let filler =
+                format!(":{value}").chars().cycle().take(length as usize).collect::<String>();
+            session.txn(Txn::put(key.clone(), value + &filler)).await.map(|_| own.push(key))
+        }
+    }
 }
 
 /// Gives a new lease two keys, and renews it for a while. Then it revokes or abandons the lease.

@@ -48,6 +48,28 @@ impl Injector<'_> {
         Ok(())
     }
 
+    /// Fails unless each member has exactly this many keys of clients at a revision, and the probe.
+    pub(in crate::faults) async fn count_keys(
+        &mut self,
+        revision: i64,
+        keys: usize,
+    ) -> Result<(), String> {
+        let (key, range_end) = ("\0".into(), "\0".into());
+        let all =
+            pb::RangeRequest { key, range_end, revision, count_only: true, ..Default::default() };
+        for at in 0..self.testbed.plan.members {
+            let count = async |channel| KvClient::new(channel).range(all.clone()).await;
+            let count = self.insist(at, "does not count its keys", count).await?.into_inner().count;
+            if count != keys as i64 + 1 {
+                let name = members(&[at]);
+                return Err(format!(
+                    "{name} has {count} keys at r{revision}, not {keys} and the probe"
+                ));
+            }
+        }
+        Ok(())
+    }
+
     /// Whether a member has opened its data, and is not stopped.
     pub(super) async fn answers_status(&self, at: usize) -> bool {
         let mut ask = async |to| MaintenanceClient::new(to).status(pb::StatusRequest {}).await;
@@ -147,7 +169,7 @@ impl Injector<'_> {
             kv.compact(pb::CompactionRequest { revision, physical: false }).await?;
             Ok(format!("the revisions before r{revision} are compacted"))
         };
-        for at in &order[..2] {
+        for at in order.iter().take(2) {
             if let Ok(text) = self.attempt(*at, &mut compact).await {
                 return Some(text);
             }
