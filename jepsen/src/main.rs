@@ -47,69 +47,58 @@ fn main() -> ExitCode {
     if let Err(cause) = kill_all_at_exit() {
         eprintln!("sh does not start, so members may outlive a kill of this program: {cause}");
     }
-    match command {
-        Test::Twin(options) => twin::main(&options),
-        Test::Faults(options) => run_fault_test(options.checked().unwrap_or_else(|it| it.exit())),
-        Test::Files(options) => run_blocking_test(move || files::main(&options)),
-        Test::Power(options) => run_blocking_test(move || power::main(&options)),
-        Test::Takeover(options) => run_blocking_test(move || takeover::main(&options)),
-        Test::TakeoverControl(options) => {
-            run_blocking_test(move || takeover::control::main(&options))
+    let outcome = match command {
+        Test::Twin(options) => return twin::main(&options),
+        Test::Faults(options) => {
+            let options = options.checked().unwrap_or_else(|refusal| refusal.exit());
+            let out = options.out.clone();
+            let outcome = until_signal(move || run_fault_test(&options));
+            if outcome.is_none() {
+                eprintln!("interrupted; the data of the last round stay in {}", out.display());
+            }
+            outcome
         }
-    }
-}
-
-fn run_blocking_test(test: impl FnOnce() -> ExitCode + Send + 'static) -> ExitCode {
-    let (sender, ended) = tokio::sync::oneshot::channel();
-    let outcome = until_signal(async {
-        std::thread::spawn(move || sender.send(test()));
-        ended.await.unwrap_or(ExitCode::FAILURE)
-    });
-    kill_all();
+        Test::Files(options) => until_signal(move || files::main(&options)),
+        Test::Power(options) => until_signal(move || power::main(&options)),
+        Test::Takeover(options) => until_signal(move || takeover::main(&options)),
+        Test::TakeoverControl(options) => until_signal(move || takeover::control::main(&options)),
+    };
     outcome.unwrap_or(ExitCode::from(130))
 }
 
-fn run_fault_test(options: faults::Options) -> ExitCode {
+fn run_fault_test(options: &faults::Options) -> ExitCode {
     // Write errors are ignored: the exit code gives the verdict even if nobody reads the output.
-    let print = |text: &str| drop(writeln!(std::io::stdout(), "{text}"));
-    let out = options.out.clone();
-    let (sender, ended) = tokio::sync::oneshot::channel();
-    let outcome = until_signal(async {
-        std::thread::spawn(move || {
-            drop(sender.send(faults::run(&options, &mut |line| print(line))));
-        });
-        ended.await.unwrap_or_else(|_| Err("the test has panicked".to_owned()))
-    });
-    match outcome {
-        Some(Ok(summary)) => {
+    let mut print = |text: &str| drop(writeln!(std::io::stdout(), "{text}"));
+    match faults::run(options, &mut print) {
+        Ok(summary) => {
             print(&format!("\n{summary}"));
             if summary.failures().is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
         }
-        Some(Err(error)) => {
+        Err(error) => {
             eprintln!("{error}");
             ExitCode::FAILURE
-        }
-        None => {
-            kill_all();
-            eprintln!("interrupted; the data of the last round stay in {}", out.display());
-            ExitCode::from(130)
         }
     }
 }
 
-/// Runs a test. `None` if SIGINT or SIGTERM comes before its end.
-fn until_signal<T>(test: impl Future<Output = T>) -> Option<T> {
+/// Runs a test on a thread of its own, and then ends its members. `None` if SIGINT or SIGTERM comes
+/// before the end of the test.
+fn until_signal(test: impl FnOnce() -> ExitCode + Send + 'static) -> Option<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.expect("a process that has just started can have an event loop");
-    runtime.block_on(async {
+    let outcome = runtime.block_on(async {
         let (interrupt, terminate) = (SignalKind::interrupt(), SignalKind::terminate());
         let mut interrupt = signal(interrupt).expect("the runtime has its signal driver");
         let mut terminate = signal(terminate).expect("the runtime has its signal driver");
+        let (sender, ended) = tokio::sync::oneshot::channel();
+        std::thread::spawn(move || sender.send(test()));
         tokio::select! {
             biased;
             _ = interrupt.recv() => None,
             _ = terminate.recv() => None,
-            outcome = test => Some(outcome),
+            code = ended => Some(code.unwrap_or(ExitCode::FAILURE)),
         }
-    })
+    });
+    kill_all();
+    outcome
 }

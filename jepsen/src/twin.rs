@@ -28,6 +28,8 @@ use std::process::ExitCode;
 
 use clap::Args;
 
+use crate::faults::event_loop;
+use crate::faults::programs::at;
 use crate::harness;
 use crate::harness::{Cluster, Folder, Side};
 use certificates::Certificates;
@@ -106,7 +108,7 @@ pub fn main(options: &Options) -> ExitCode {
 
 /// Runs the comparison. Returns whether all differences are listed as intended.
 pub fn run(options: &Options) -> Result<bool, String> {
-    fs::create_dir_all(&options.out).map_err(|cause| in_file(&options.out, &cause))?;
+    fs::create_dir_all(&options.out).map_err(at(&options.out))?;
     let Some(etcd) = find_etcd(options)? else {
         eprintln!("no Go on this machine, so no etcd to compare with: nothing was done");
         return Ok(true);
@@ -114,8 +116,7 @@ pub fn run(options: &Options) -> Result<bool, String> {
     if !options.record {
         harness::check_built(&options.holdfast)?;
     }
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|cause| format!("the event loop: {cause}"))?;
+    let runtime = event_loop()?;
     let certificates = Certificates::make(&options.out.join("certificates"))?;
     let twins = Twins { options, etcd, certificates };
     runtime.block_on(async {
@@ -175,7 +176,7 @@ impl Twins<'_> {
         let ways: String = ways.iter().map(|way| format!(" --{way}")).collect();
         let head = vec![format!("twin --area {} --seed {seed}{ways}", area.name())];
         let script = Script { head, setting, entries: outcome.entries.clone() };
-        fs::write(&path, script.text()).map_err(|cause| in_file(&path, &cause))?;
+        fs::write(&path, script.text()).map_err(at(&path))?;
         say(&format!("{} of seed {seed}", area.name()), &outcome, &path);
         Ok(outcome.is_good())
     }
@@ -185,7 +186,7 @@ impl Twins<'_> {
         if self.options.record {
             let (_cluster, mut side) = self.start(Side::Etcd, &script.setting).await?;
             let recorded = run::record(&mut side, &script).await?;
-            fs::write(path, recorded.text()).map_err(|cause| in_file(path, &cause))?;
+            fs::write(path, recorded.text()).map_err(at(path))?;
             println!("recorded {} steps in {}", recorded.entries.len(), path.display());
             return Ok(true);
         }
@@ -205,7 +206,7 @@ impl Twins<'_> {
             return Ok(true);
         };
         let to = path.with_extension("small.txt");
-        fs::write(&to, small.text()).map_err(|cause| in_file(&to, &cause))?;
+        fs::write(&to, small.text()).map_err(at(&to))?;
         println!("{}\nwritten to {}", small.text(), to.display());
         Ok(false)
     }
@@ -321,8 +322,4 @@ impl Outcome {
     fn is_good(&self) -> bool {
         self.differences.is_empty() && self.died.is_none() && self.restored.is_empty()
     }
-}
-
-fn in_file(path: &Path, error: &std::io::Error) -> String {
-    format!("{}: {error}", path.display())
 }

@@ -14,6 +14,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
 
+use crate::faults::programs::at;
 use crate::harness::{Authority, Tls};
 
 /// The names of the client certificates. No user is called `stranger`.
@@ -37,7 +38,7 @@ impl Certificates {
             };
             for (end, text) in [("crt", certificate), ("key", key)] {
                 let path = folder.join(format!("{name}.{end}"));
-                fs::write(&path, text).map_err(|error| super::in_file(&path, &error))?;
+                fs::write(&path, text).map_err(at(&path))?;
             }
         }
         Ok(Certificates { folder: folder.to_owned(), members })

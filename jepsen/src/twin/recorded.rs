@@ -10,7 +10,8 @@ use std::path::{Path, PathBuf};
 use super::certificates::Certificates;
 use super::client::ClusterClient;
 use super::script::Script;
-use super::{in_file, prepare, run};
+use super::{prepare, run};
+use crate::faults::programs::at;
 use crate::harness::{Cluster, Folder, Side};
 
 /// The files with recorded answers, in the order of their names.
@@ -26,7 +27,7 @@ pub fn files_with_programs() -> Result<Vec<PathBuf>, String> {
 fn files_in(folder: &str) -> Result<Vec<PathBuf>, String> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
     let entries = fs::read_dir(&folder).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    let entries = entries.map_err(|cause| in_file(&folder, &cause))?;
+    let entries = entries.map_err(at(&folder))?;
     let mut files: Vec<PathBuf> = entries.iter().map(fs::DirEntry::path).collect();
     files.retain(|file| file.extension().is_some_and(|is| is == "txt"));
     files.sort();

@@ -133,11 +133,6 @@ impl Step {
         self
     }
 
-    pub fn with_certificate(mut self, name: &str) -> Step {
-        self.caller.certificate = Some(name.to_owned());
-        self
-    }
-
     pub fn at(mut self, member: usize) -> Step {
         self.caller.member = member;
         self
