@@ -1,6 +1,10 @@
 //! Writes a profile in the format of `go tool pprof`, with the parts of its `profile.proto` that
 //! are needed here.
 //!
+//! The encoder of the crate `pprof` gives each function one location, with the first line that it
+//! sees. So `go tool pprof -list` would show all the time of a function at that line. That encoder
+//! also writes inlined functions as calls, and needs a second version of prost or protobuf.
+//!
 //! A text is stored as its index in the table of texts, whose first entry is empty. Functions and
 //! locations in the code are numbered from 1.
 //!
