@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_named_right_after_a_process_pause_does_not_count_as_contact() {
+    fn the_last_contact_is_before_a_pause_even_if_the_member_still_names_its_leader() {
         let (mut contact, timeout) = (LeaderContact::default(), Duration::from_secs(1));
         assert_eq!(contact.last(timeout), None);
         for (second, has_leader) in
