@@ -14,7 +14,7 @@ use std::cell::Cell;
 use std::sync::atomic::AtomicIsize;
 use std::sync::atomic::Ordering::Relaxed;
 
-use holdfast_pages::metrics::{HEAP, Heap};
+use holdfast_telemetry::metrics::{HEAP, Heap};
 use mimalloc::MiMalloc;
 
 /// A thread adds its net allocations to the shared count at this size, and when it ends.

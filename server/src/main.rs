@@ -19,12 +19,12 @@ use holdfast_core::fencing::advice::Finding;
 use holdfast_core::store::Fault;
 use holdfast_host::start;
 use holdfast_host::start::supervisor::Signals;
-use holdfast_pages::logging;
-use holdfast_pages::logging::{FLUSH, Logging};
 use holdfast_server::{Error, Member};
 use holdfast_settings::config;
 use holdfast_settings::config::{Command, Config, ConfigError};
 use holdfast_settings::log_options::LogOptions;
+use holdfast_telemetry::logging;
+use holdfast_telemetry::logging::{FLUSH, Logging};
 
 fn main() -> ExitCode {
     // Arguments of the tools need not be UTF-8.

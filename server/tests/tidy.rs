@@ -33,24 +33,25 @@ const EDGES: &[(&str, &str)] = &[
     ("server/kubernetes", ""),
     ("server/member", "archive bolt border core etcdfile net storage tls"),
     ("server/settings", "archive core http jepsen member net storage tls"),
+    ("server/telemetry", "core member net settings storage tls"),
     // The next three packages do not depend on each other, so they build in parallel.
     (
         "server/recovery",
         "archive bolt client core etcdfile http jepsen member net settings storage tls",
     ),
     ("server/takeover", "border client core etcdfile http member net settings storage tls"),
-    ("server/pages", "archive core http kubernetes member net settings storage tls"),
+    ("server/pages", "archive core http kubernetes member net settings storage telemetry tls"),
     (
         "server/host",
-        "archive border client core http member net pages recovery settings storage takeover tls",
+        "archive border client core http member net pages recovery settings storage takeover telemetry tls",
     ),
     (
         "server/cli",
-        "archive bolt border client core etcdfile host http kubernetes member net pages recovery settings storage tls",
+        "archive bolt border client core etcdfile host http kubernetes member net pages recovery settings storage telemetry tls",
     ),
     (
         "server",
-        "archive border cli client core etcdfile faults host jepsen member net pages settings storage tls",
+        "archive border cli client core etcdfile faults host jepsen member net settings storage telemetry tls",
     ),
     ("sim", "archive border core etcdfile member model net report sim-common storage"),
     ("sim/common", "core storage"),

@@ -37,7 +37,7 @@ use holdfast_net::grpc::tally::CallStatistics;
 use holdfast_net::runtime::Runtime;
 use holdfast_net::runtime::socket::{Detached, Socket};
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
-use holdfast_pages::edge_reports::EdgeReports;
+use holdfast_telemetry::edge_reports::EdgeReports;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tracing::{info, warn};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast_pages::metrics::HEAP;
+use holdfast_telemetry::metrics::HEAP;
 use tokio::runtime::{Builder, Runtime};
 
 const COLLECTION_PERIOD: Duration = Duration::from_secs(10);
@@ -34,7 +34,7 @@ async fn collect_periodically(collect: fn()) {
 mod tests {
     use std::cell::Cell;
 
-    use holdfast_pages::metrics::Heap;
+    use holdfast_telemetry::metrics::Heap;
 
     use super::*;
 

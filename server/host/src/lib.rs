@@ -2,7 +2,7 @@
 //!
 //! [`start`] takes the settings of `holdfast-settings`, opens the data directory with
 //! `holdfast-recovery`, and runs a member of `holdfast-member` on real disks and sockets. It connects
-//! `holdfast-pages` and `holdfast-takeover` to that member.
+//! `holdfast-pages`, `holdfast-takeover` and `holdfast-telemetry` to that member.
 
 pub mod discovery;
 pub mod edge_threads;

@@ -32,11 +32,11 @@ use holdfast_member::identity;
 use holdfast_net::runtime::Runtime;
 use holdfast_net::runtime::address::place_of;
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
-use holdfast_pages::logging::{self, FLUSH, Logging};
 use holdfast_settings::config::{AuthFlags, ClusterState, Config, MemberUrl, TokenFlag, ids};
 use holdfast_storage::disk::{Disk, DiskOp, DiskSpace};
 use holdfast_storage::engine::{Engine, EngineOptions};
 use holdfast_storage::wal::{Wal, WalIdentity, WalOptions};
+use holdfast_telemetry::logging::{self, FLUSH, Logging};
 use holdfast_tls::MemberTls;
 use tracing::{error, info, warn};
 

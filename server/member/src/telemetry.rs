@@ -1,6 +1,6 @@
 //! What a member reports about itself: facts, counters, spans and slow calls.
 //!
-//! The crate `holdfast-pages` writes these to the log, the metrics text and a collector of traces.
+//! The crate `holdfast-telemetry` writes these to the log, the metrics text and a collector of traces.
 
 pub mod delays;
 pub mod load;

@@ -40,6 +40,7 @@ use holdfast_http::reply::{PLAIN, Reply, error, plain, typed};
 use holdfast_net::grpc::http_requests::HttpRequest;
 use holdfast_net::runtime::aside::aside;
 use holdfast_net::wire::SERVER_VERSION;
+use holdfast_telemetry::metrics::Check;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use hyper::body::Incoming;
 use hyper::server::conn::http1::{self, Parts};
@@ -47,7 +48,6 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 
-use crate::metrics::Check;
 use json_gateway::socket::Socket;
 use json_gateway::{Gateway, socket};
 

@@ -1,11 +1,6 @@
-//! What a member serves beside gRPC: the endpoints of [`http`], the console, [`metrics`],
-//! [`traces`] and the lines of its log.
+//! What a member serves beside gRPC: the endpoints of [`http`], the JSON gateway and the console.
 //!
-//! Leaves out the start, which connects these to a member (`holdfast-host`).
+//! Leaves out the text of the metrics (`holdfast-telemetry`), and the start, which connects the
+//! endpoints to a member (`holdfast-host`).
 
-pub mod edge_reports;
 pub mod http;
-pub mod logging;
-pub mod metrics;
-pub mod monitor;
-pub mod traces;

@@ -1,4 +1,4 @@
-//! The options of the log: its level, format, outputs and rotation. `holdfast-pages` writes the lines.
+//! The options of the log: its level, format, outputs and rotation. `holdfast-telemetry` writes the lines.
 
 use std::path::PathBuf;
 use std::str::FromStr;

@@ -8,12 +8,12 @@ use holdfast_archive::name::Timeline;
 use holdfast_archive::time::Time;
 use holdfast_core::id::Revision;
 use holdfast_member::identity::Hex;
-use holdfast_pages::logging::report_step;
 use holdfast_recovery::restore::{Order, Restored, Source, restore};
 use holdfast_settings::config::Config;
 use holdfast_settings::config::ids::InitialFlags;
 use holdfast_settings::go_notation;
 use holdfast_settings::log_options::Format;
+use holdfast_telemetry::logging::report_step;
 
 use super::Failure;
 use super::command::Restore;

@@ -3,9 +3,9 @@
 
 use std::path::Path;
 
-use holdfast_pages::logging::report_step;
 use holdfast_recovery::datadir::check_has_member;
 use holdfast_settings::log_options::Format;
+use holdfast_telemetry::logging::report_step;
 
 use super::Failure;
 use super::command::Migrate;

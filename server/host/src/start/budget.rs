@@ -37,9 +37,9 @@ use holdfast_core::limits::Limits;
 use holdfast_core::support::answer_memory::AnswerMemory;
 use holdfast_net::grpc::Ceiling;
 use holdfast_net::runtime::thread::PeriodicThread;
-use holdfast_pages::metrics::{HEAP, resident_bytes};
 use holdfast_settings::config::Config;
 use holdfast_storage::engine::ValueCache;
+use holdfast_telemetry::metrics::{HEAP, resident_bytes};
 use tracing::{info, warn};
 
 use super::memory;

@@ -15,7 +15,7 @@ use holdfast_member::identity::Hex;
 use holdfast_member::telemetry::observer::{Observer, TurnTimes};
 use holdfast_member::telemetry::slow_log::SlowDriver;
 use holdfast_pages::http::client_ports::log_serving;
-use holdfast_pages::metrics::Metrics;
+use holdfast_telemetry::metrics::Metrics;
 use tracing::warn;
 
 use super::control::Control;

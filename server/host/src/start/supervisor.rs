@@ -19,14 +19,14 @@ use holdfast_pages::http::client_ports::ClientHttp;
 use holdfast_pages::http::console::{ArchiveTimes, Console, Overview};
 use holdfast_pages::http::member_pages::{MemberHttpHandler, MemberProbe, accept_within, bind};
 use holdfast_pages::http::peer_pages::PeerPort;
-use holdfast_pages::metrics::{Metrics, Sources};
-use holdfast_pages::monitor::Monitor;
 #[cfg(feature = "archive")]
 use holdfast_recovery::restore::archived_values::ArchivedValues;
 use holdfast_settings::config::{ArchiveFlags, Config, HttpFlags};
 use holdfast_settings::disk_backend::DiskBackend;
 use holdfast_storage::disk::{FileDisk, OpenFolder};
 use holdfast_takeover::Takeover;
+use holdfast_telemetry::metrics::{Metrics, Sources};
+use holdfast_telemetry::monitor::Monitor;
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{Notify, Semaphore, oneshot};

@@ -9,7 +9,7 @@
 //!                                └──► Sink ──► exporter's thread ──► collector
 //! ```
 //!
-//! Leaves out the flags, and what is sent (`traces` in `holdfast-pages`).
+//! Leaves out the flags, and what is sent (`traces` in `holdfast-telemetry`).
 //!
 //! Laws:
 //!  1. Without the flag there are no spans. Each call then costs one comparison more, when its

@@ -31,6 +31,7 @@ use holdfast_member::services::EdgeServices;
 use holdfast_net::runtime::aside::aside;
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
 use holdfast_settings::config::Config;
+use holdfast_telemetry::monitor::{Samples, key_text, leases};
 use http::{Request, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use serde_json::{Value, json};
@@ -41,7 +42,6 @@ use tracing::info;
 
 use super::json_gateway::{Gateway, http_status};
 use super::{Body, HangUp, Reply, RequestBody, client_ports, path, typed};
-use crate::monitor::{Samples, key_text, leases};
 pub use archive::ArchiveTimes;
 use freshness::Freshness;
 pub use overview::Overview;

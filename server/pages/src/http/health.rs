@@ -5,11 +5,11 @@
 //! `[-]data_corruption failed: alarm activated: CORRUPT`. `/livez` does not change.
 
 use holdfast_core::api::response::AlarmKind;
+use holdfast_telemetry::metrics::Check;
 use http::StatusCode;
 
 use super::query::Query;
 use super::{PLAIN, Probe, Reply, error, json, plain, typed};
-use crate::metrics::Check;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Endpoint {

@@ -26,17 +26,17 @@ use holdfast_net::runtime::tokio_runtime::TokioRuntime;
 use holdfast_net::tls::MaybeTls;
 use holdfast_net::wire::STORAGE_VERSION;
 use holdfast_settings::config::HttpFlags;
+use holdfast_telemetry::edge_reports::EdgeReports;
+use holdfast_telemetry::metrics::{Check, Metrics, StoreFacts, largest};
 use holdfast_tls::Credentials;
 use holdfast_tls::accept::{Speaks, accept as handshake, common_name};
 use tracing::warn;
 
-use crate::edge_reports::EdgeReports;
 use crate::http::console::Console;
 use crate::http::json_gateway::Gateway;
 use crate::http::{
     self, AcceptedConnection, HttpOptions, Probe, Relaying, Surface, Transport, Versions, Visitor,
 };
-use crate::metrics::{Check, Metrics, StoreFacts, largest};
 
 /// Gives health checks and metrics their access to a member.
 pub struct MemberProbe {

@@ -6,12 +6,12 @@
 //! `{"cmdline": ["holdfast"], "file_descriptor_limit": 20000, "memstats": {"Sys":73400320}}`, with
 //! one variable on each line.
 
+use holdfast_telemetry::metrics::resident_bytes;
 use http::StatusCode;
 use rustix::process::{Resource, getrlimit};
 use serde_json::{Value, json};
 
 use super::{Reply, typed};
-use crate::metrics::resident_bytes;
 
 pub fn page() -> Reply {
     let arguments = holdfast_tls::secrets::command_line(std::env::args_os());

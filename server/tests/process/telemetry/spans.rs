@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use h2::server;
-use holdfast_pages::traces::otlp::{ExportRequest, SpanRecord, Value};
+use holdfast_telemetry::traces::otlp::{ExportRequest, SpanRecord, Value};
 use http::{HeaderMap, HeaderValue, Response};
 use prost::Message;
 use tokio::net::TcpListener;

@@ -1,5 +1,5 @@
 //! The command `top`: the busiest clients and prefixes, slow requests, lagging watches, delayed flows
-//! and leases. Each member reports its own clients (`server/pages/src/monitor/report.rs`).
+//! and leases. Each member reports its own clients (`server/telemetry/src/monitor/report.rs`).
 //!
 //! Laws: (1) no text of a member can control the terminal; (2) a member that fails does not hide the
 //! others; (3) without a terminal, the command prints once.

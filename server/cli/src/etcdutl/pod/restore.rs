@@ -16,10 +16,10 @@ use std::path::{Path, PathBuf};
 use clap::{ArgAction, ArgGroup};
 use holdfast_archive::name::Timeline;
 use holdfast_host::start;
-use holdfast_pages::logging;
 use holdfast_recovery::restore::{Order, Source, restore};
 use holdfast_settings::config::{Command, Config};
 use holdfast_storage::disk::rename_file;
+use holdfast_telemetry::logging;
 
 use super::upload::Inbox;
 use crate::etcdutl::Failure;

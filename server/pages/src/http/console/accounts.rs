@@ -10,10 +10,9 @@ use std::ops::ControlFlow::{Break, Continue};
 use holdfast_core::api::auth::Permission;
 use holdfast_core::machine;
 use holdfast_core::store::{Table, View};
+use holdfast_telemetry::metrics::after;
+use holdfast_telemetry::monitor::key_text::text;
 use serde_json::{Value, json};
-
-use crate::metrics::after;
-use crate::monitor::key_text::text;
 
 const PAGE_ROWS: usize = 25;
 /// The most roles of a user, and permissions of a role, that a row names.

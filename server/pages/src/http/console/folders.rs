@@ -14,10 +14,9 @@ use std::ops::ControlFlow::{self, Break, Continue};
 
 use holdfast_core::api::key_range::KeyRange;
 use holdfast_core::store::View;
+use holdfast_telemetry::metrics::{after, between};
+use holdfast_telemetry::monitor::key_text::text;
 use serde_json::{Value, json};
-
-use crate::metrics::{after, between};
-use crate::monitor::key_text::text;
 
 pub(super) const PAGE_ENTRIES: usize = 25;
 /// A page of a list ends after this many bytes of names, even if it has room for more entries.

@@ -15,10 +15,9 @@ use holdfast_core::api::request::Range;
 use holdfast_member::archive::wall_clock;
 use holdfast_member::auth::Credential;
 use holdfast_member::services::EdgeServices;
+use holdfast_telemetry::monitor::Samples;
 use serde_json::{Value, json};
 use tokio::time::timeout;
-
-use crate::monitor::Samples;
 
 const PATIENCE: Duration = Duration::from_secs(2);
 

@@ -31,13 +31,13 @@ use holdfast_member::member::Member;
 use holdfast_member::services::EdgeServices;
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
 use holdfast_storage::disk::{Disk, FileDisk};
+use holdfast_telemetry::metrics::{Metrics, resident_bytes};
+use holdfast_telemetry::monitor::key_text::text;
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 
 use super::background::Background;
 use super::folders::Span;
-use crate::metrics::{Metrics, resident_bytes};
-use crate::monitor::key_text::text;
 
 pub(crate) const SUMMARY_PATH: &str = "/holdfast/summary";
 const PATIENCE: Duration = Duration::from_secs(1);

@@ -8,11 +8,11 @@
 use std::ops::ControlFlow::{Break, Continue};
 
 use holdfast_core::store::View;
+use holdfast_telemetry::monitor::key_text::text;
 use memchr::memmem::Finder;
 use serde_json::{Value, json};
 
 use super::folders::{Entry, PAGE_BYTES, PAGE_ENTRIES, Readable, Span};
-use crate::monitor::key_text::text;
 
 /// The most key bytes to examine for one page of results. Each key costs [`ROW_BYTES`] extra.
 const EXAMINED_BYTES_MAX: usize = 512 << 20;

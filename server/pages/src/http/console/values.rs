@@ -15,11 +15,11 @@ use holdfast_core::api::request::Range;
 use holdfast_core::id::LeaseId;
 use holdfast_core::store::View;
 use holdfast_kubernetes::Secrets;
+use holdfast_telemetry::monitor::leases;
 use serde_json::{Value, json};
 use tonic::Status;
 
 use super::viewer::Viewer;
-use crate::monitor::leases;
 
 const PAGE_VERSIONS: usize = 10;
 

@@ -18,6 +18,7 @@ use holdfast_net::gateway::Route;
 use holdfast_net::proto::etcdserverpb::watch_request::RequestUnion;
 use holdfast_net::proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use holdfast_net::proto::mvccpb::Event;
+use holdfast_telemetry::monitor::key_text::text;
 use http::{HeaderMap, HeaderValue, header};
 use prost::Message;
 use serde_json::{Value, json};
@@ -28,7 +29,6 @@ use super::folders::Span;
 use super::viewer::Viewer;
 use crate::http::json_gateway::{Answers, Gateway, MemoryBudget, Open, StreamingCall};
 use crate::http::{Body, HangUp, Reply};
-use crate::monitor::key_text::text;
 
 /// The most events and bytes in one second (law 2).
 const EVENTS_MAX: usize = 200;

@@ -24,9 +24,9 @@ use crate::metrics::Metrics;
 use report::Reporter;
 pub use samples::Samples;
 
-pub(crate) mod key_text;
+pub mod key_text;
 mod leader_contact;
-pub(crate) mod leases;
+pub mod leases;
 mod report;
 mod samples;
 

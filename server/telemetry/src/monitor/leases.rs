@@ -21,12 +21,12 @@ const COUNTED_MAX: u32 = 1000;
 const SHOWN_BYTES_MAX: usize = 256;
 
 /// An id as `ctl lease` prints it.
-pub(crate) fn id_text(id: LeaseId) -> String {
+pub fn id_text(id: LeaseId) -> String {
     format!("{}{:016x}", if id.0 < 0 { "-" } else { "" }, id.0.unsigned_abs())
 }
 
 /// The ids and rows of the leases starting at `from`, and the first id of the list's next page.
-pub(crate) fn page(view: &dyn View, from: LeaseId) -> (Vec<(LeaseId, Value)>, Option<LeaseId>) {
+pub fn page(view: &dyn View, from: LeaseId) -> (Vec<(LeaseId, Value)>, Option<LeaseId>) {
     let (mut rows, mut next) = (Vec::new(), None);
     machine::leases_from(view, from, &mut |id, granted| {
         if rows.len() == PAGE_ROWS {
@@ -50,7 +50,7 @@ pub(crate) fn page(view: &dyn View, from: LeaseId) -> (Vec<(LeaseId, Value)>, Op
 }
 
 /// The keys of a lease starting at `from`, and the first key of the list's next page.
-pub(crate) fn keys(view: &dyn View, id: LeaseId, from: &[u8]) -> Value {
+pub fn keys(view: &dyn View, id: LeaseId, from: &[u8]) -> Value {
     let (mut rows, mut bytes, mut next) = (Vec::new(), 0, None);
     machine::lease_keys_from(view, id, from, &mut |key| {
         if rows.len() == 5 * PAGE_ROWS || bytes > PAGE_BYTES {

@@ -1,4 +1,4 @@
-# Tests of the alert rules: `promtool test rules server/pages/tests/alerts.yml`.
+# Tests of the alert rules: `promtool test rules server/telemetry/tests/alerts.yml`.
 # One Prometheus scrapes two clusters, once a minute. After two hours exactly one rule fires, and only for the cluster `sick`.
 rule_files: [../../../docs/monitoring/alerts.yml]
 tests:

@@ -7,7 +7,7 @@
 
 use std::fmt::Write;
 
-pub(crate) fn text(key: &[u8]) -> String {
+pub fn text(key: &[u8]) -> String {
     let mut text = String::with_capacity(key.len());
     for chunk in key.utf8_chunks() {
         for letter in chunk.valid().chars() {
@@ -29,7 +29,7 @@ pub(crate) fn text(key: &[u8]) -> String {
 
 /// Parses key text back into bytes. A backslash that begins no escape stands for itself, as people
 /// type it.
-pub(crate) fn bytes(text: &str) -> Vec<u8> {
+pub fn bytes(text: &str) -> Vec<u8> {
     let (mut key, mut rest) = (Vec::with_capacity(text.len()), text.as_bytes());
     let digit = |byte: &u8| char::from(*byte).to_digit(16).map(|digit| digit as u8);
     loop {

@@ -14,7 +14,7 @@ const TIMES_MAX: usize = 64;
 
 /// The last times with a leader, in milliseconds since 1970. The newest comes first.
 #[derive(Default)]
-pub(crate) struct LeaderContact(VecDeque<u64>);
+pub struct LeaderContact(VecDeque<u64>);
 
 impl LeaderContact {
     /// Call this once in each period of the monitor.

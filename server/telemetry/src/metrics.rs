@@ -106,7 +106,7 @@ pub use memory::MemorySources;
 pub use memory::{HEAP, Heap};
 use phases::Phases;
 pub use prefixes::{Part, largest};
-pub(crate) use prefixes::{after, between};
+pub use prefixes::{after, between};
 pub use process::resident_bytes;
 use replacements::Replacements;
 use work::Work;
@@ -176,13 +176,13 @@ pub struct Metrics {
     /// `--metrics extensive`
     extensive: bool,
     /// `--metrics-key-names`
-    pub(crate) has_key_names: bool,
+    pub has_key_names: bool,
     heartbeat: Duration,
     gates: Option<FeatureGates>,
     work: Work,
     pub(crate) phases: Phases,
-    pub(crate) leadership: Leadership,
-    pub(crate) damage: Damage,
+    pub leadership: Leadership,
+    pub damage: Damage,
     pub replacements: Replacements,
     pub(crate) ages: Ages,
     /// When the last turn ended.
@@ -211,9 +211,9 @@ pub struct Metrics {
     wal_bytes: Gauge,
     health: [Counter; 2],
     checks: RefCell<BTreeMap<Check, CheckCounts>>,
-    pub(crate) tls: Vec<(&'static str, Arc<Tallies>)>,
-    pub(crate) memory: Option<MemorySources>,
-    pub(crate) attention: Attention,
+    pub tls: Vec<(&'static str, Arc<Tallies>)>,
+    pub memory: Option<MemorySources>,
+    pub attention: Attention,
     disk: Option<Arc<dyn Disk>>,
 }
 
@@ -306,7 +306,7 @@ impl Metrics {
     }
 
     /// How long the archive has lacked a change that this member should write to it.
-    pub(crate) fn archive_lag(&self) -> Option<Duration> {
+    pub fn archive_lag(&self) -> Option<Duration> {
         Some(self.sources.get()?.archive.as_ref()?.borrow().lag(self.now.get()))
     }
 
@@ -314,7 +314,7 @@ impl Metrics {
         self.sources.get().map_or(&[], |sources| &sources.calls)
     }
 
-    pub(crate) fn peers(&self) -> Option<Rc<Peers>> {
+    pub fn peers(&self) -> Option<Rc<Peers>> {
         self.sources.get()?.peers.upgrade()
     }
 
@@ -401,12 +401,12 @@ impl Metrics {
     }
 
     /// Whether the member cannot serve all its data because of damage.
-    pub(crate) fn lacks_data(&self) -> bool {
+    pub fn lacks_data(&self) -> bool {
         self.damage.lacks_data.get()
     }
 
     /// Whether this member's disk is full, and the cluster continues without it.
-    pub(crate) fn is_spared(&self) -> bool {
+    pub fn is_spared(&self) -> bool {
         self.damage.is_spared.get()
     }
 
@@ -429,7 +429,7 @@ impl Metrics {
         *self.prefix_usage.borrow_mut() = prefix_usage;
     }
 
-    pub(crate) fn set_delays(&self, delays: Delays) {
+    pub fn set_delays(&self, delays: Delays) {
         *self.delays.borrow_mut() = delays;
     }
 

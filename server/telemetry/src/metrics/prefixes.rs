@@ -173,13 +173,13 @@ fn below(prefix: &[u8]) -> KeyRange {
 }
 
 /// The key range from `from` on, up to but excluding `end` if there is one.
-pub(crate) fn between(from: &[u8], end: Option<Vec<u8>>) -> KeyRange {
+pub fn between(from: &[u8], end: Option<Vec<u8>>) -> KeyRange {
     let end = end.map_or(RangeEnd::Open, |end| RangeEnd::Before(end.into()));
     KeyRange { start: Bytes::copy_from_slice(from), end }
 }
 
 /// The first key after all those with a prefix, if there can be one.
-pub(crate) fn after(prefix: &[u8]) -> Option<Vec<u8>> {
+pub fn after(prefix: &[u8]) -> Option<Vec<u8>> {
     let last = prefix.iter().rposition(|byte| *byte < 0xff)?;
     let mut after = prefix[..=last].to_vec();
     after[last] += 1;

@@ -1,5 +1,5 @@
 //! Metrics of the states that need an operator. `docs/monitoring/alerts.yml` has a rule for each, and
-//! `server/pages/tests/alerts.yml` tests the rules.
+//! `server/telemetry/tests/alerts.yml` tests the rules.
 //!
 //! Worked example: the disk is full, and the member closes its client ports.
 //! `holdfast_withdrawn{reason="DiskFull"}` is 1.
@@ -14,7 +14,7 @@ use holdfast_member::telemetry::series::Exposition;
 use holdfast_storage::disk::Disk;
 
 #[derive(Debug, Default)]
-pub(crate) struct Attention {
+pub struct Attention {
     withdrawal: Cell<Option<Withdrawal>>,
     finding: Cell<Option<Finding>>,
     pub differs_from_etcd: Cell<bool>,

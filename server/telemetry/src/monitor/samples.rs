@@ -32,7 +32,7 @@ pub struct Samples {
     points: VecDeque<(u64, [f64; 7])>,
     /// Successful reads, successful writes, and failed calls since the start.
     totals: [Cumulative; 3],
-    pub(crate) leader: LeaderContact,
+    pub leader: LeaderContact,
 }
 
 impl Samples {
