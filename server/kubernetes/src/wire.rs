@@ -2,6 +2,8 @@
 //!
 //! prost refuses a damaged message as a whole. This reader keeps the fields before the damage.
 
+use prost::encoding::decode_varint;
+
 use crate::limits::Budget;
 
 #[derive(Clone, Copy)]
@@ -29,13 +31,13 @@ impl<'a> Fields<'a> {
     }
 
     fn read_one(&mut self, bytes: &mut &'a [u8]) -> Option<()> {
-        let key = varint(bytes).filter(|key| (1..1 << 29).contains(&(key >> 3)))?;
+        let key = decode_varint(bytes).ok().filter(|key| (1..1 << 29).contains(&(key >> 3)))?;
         let value = match key & 7 {
-            0 => Wire::Number(varint(bytes)?),
+            0 => Wire::Number(decode_varint(bytes).ok()?),
             1 => Wire::Number(little_endian(bytes.split_off(..8)?)),
             5 => Wire::Number(little_endian(bytes.split_off(..4)?)),
             2 => {
-                let length = usize::try_from(varint(bytes)?).ok()?;
+                let length = usize::try_from(decode_varint(bytes).ok()?).ok()?;
                 self.is_partial = length > bytes.len();
                 Wire::Bytes(bytes.split_off(..length.min(bytes.len()))?)
             }
@@ -58,12 +60,6 @@ impl<'a> Fields<'a> {
     pub(crate) fn get(&self, number: u64) -> Option<Wire<'a>> {
         self.all.iter().find(|(found, _)| *found == number).map(|(_, value)| *value)
     }
-}
-
-fn varint(bytes: &mut &[u8]) -> Option<u64> {
-    let last = bytes.iter().take(10).position(|byte| *byte < 0x80)?;
-    let digits = bytes.split_off(..=last)?;
-    Some(digits.iter().rfold(0, |sum, byte| (sum << 7) | u64::from(byte & 0x7f)))
 }
 
 fn little_endian(bytes: &[u8]) -> u64 {
