@@ -25,7 +25,6 @@ use sha2::digest::const_oid::AssociatedOid;
 use sha2::digest::{Digest, FixedOutputReset};
 use sha2::{Sha256, Sha384, Sha512};
 use x509_parser::asn1_rs::{Any, FromDer, Tag};
-use x509_parser::certificate::X509Certificate;
 
 pub(crate) use private::Loader;
 pub use private::PrivateKey;
@@ -100,11 +99,11 @@ pub struct PublicKey {
 }
 
 impl PublicKey {
-    /// Reads a key for this scheme from a SubjectPublicKeyInfo, a certificate, or PKCS#1. The
-    /// scheme decides the kind of the key, so the algorithm identifier in `der` is ignored.
-    pub fn for_scheme(der: &[u8], scheme: Scheme) -> Option<PublicKey> {
+    /// Reads a key for this scheme from a SubjectPublicKeyInfo or PKCS#1. The scheme decides the
+    /// kind of the key, so the algorithm identifier in `der` is ignored.
+    pub(crate) fn of_scheme(der: &[u8], scheme: Scheme) -> Option<PublicKey> {
         let (kind, _) = KINDS.into_iter().find(|(kind, _)| kind.fits(scheme))?;
-        let bytes = parts(info_in(der)).map_or(der, |(_, bytes)| bytes);
+        let bytes = parts(der).map_or(der, |(_, bytes)| bytes);
         PublicKey::of_bytes(kind, bytes)
     }
 
@@ -207,11 +206,6 @@ impl Scheme {
             Scheme::Ecdsa(_) | Scheme::EcdsaFixed(_) | Scheme::Ed25519 => None,
         }
     }
-}
-
-/// The SubjectPublicKeyInfo of a certificate. Other bytes are returned as they are.
-fn info_in(der: &[u8]) -> &[u8] {
-    X509Certificate::from_der(der).map_or(der, |(_, read)| read.tbs_certificate.subject_pki.raw)
 }
 
 /// The algorithm and the key's bytes in a SubjectPublicKeyInfo.

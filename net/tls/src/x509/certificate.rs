@@ -64,6 +64,16 @@ impl Names {
     }
 }
 
+impl PublicKey {
+    /// Reads a key for this scheme from a certificate, a SubjectPublicKeyInfo, or PKCS#1. A
+    /// certificate only carries the key here, so damage behind the key does not matter.
+    pub fn for_scheme(der: &[u8], scheme: Scheme) -> Option<PublicKey> {
+        let mut certificate = Certificate { key_info: der.to_vec(), ..Certificate::default() };
+        certificate.take_fields(Reader(der));
+        PublicKey::of_scheme(&certificate.key_info, scheme)
+    }
+}
+
 impl Certificate {
     pub fn of(der: &[u8]) -> Result<Certificate, String> {
         let names = Names { is_for_servers: true, is_for_clients: true, ..Names::default() };
