@@ -7,6 +7,7 @@
 //! `--cert-file a.pem: no certificate is in it: …`.
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::Read;
 use std::os::unix::fs::MetadataExt;
@@ -14,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use holdfast_core::store::{Cause, FaultKind};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use x509_parser::asn1_rs::{Any, FromDer, Sequence};
 use x509_parser::revocation_list::CertificateRevocationList;
@@ -85,7 +87,7 @@ pub struct Identity {
 
 impl Material {
     /// Reads all files of the options.
-    pub fn read(options: &TlsOptions) -> Result<Material, String> {
+    pub fn read(options: &TlsOptions) -> Result<Material, Cause> {
         let flag = |name: &str| options.side.flag(name);
         let own = options.own.as_ref();
         let own = own.map(|files| Identity::read(files, &flag("cert-file"), &flag("key-file")));
@@ -112,7 +114,7 @@ impl Identity {
     ///
     /// # Errors
     /// A file is unusable. The error names the file, its flag, and what it must hold (law 2).
-    pub fn read(files: &KeyFiles, cert_flag: &str, key_flag: &str) -> Result<Identity, String> {
+    pub fn read(files: &KeyFiles, cert_flag: &str, key_flag: &str) -> Result<Identity, Cause> {
         let chain = certificates(&files.certificate, cert_flag)?;
         let place = format!("{key_flag} {}", secrets::file(&files.key));
         let bytes = bytes_at(&files.key, &place)?;
@@ -124,10 +126,8 @@ impl Identity {
                 Some(_) => "the key is encrypted or damaged",
                 None => lack(&bytes, &blocks, "no items found"),
             };
-            format!(
-                "{place}: no private key is in it: {cause}; it must be PEM with PRIVATE KEY, RSA \
-                 PRIVATE KEY or EC PRIVATE KEY, without a password"
-            )
+            let labels = "PRIVATE KEY, RSA PRIVATE KEY or EC PRIVATE KEY, without a password";
+            at(place, format!("no private key is in it: {cause}; it must be PEM with {labels}"))
         })?;
         Ok(Identity { chain, key })
     }
@@ -137,7 +137,7 @@ impl Identity {
 ///
 /// # Errors
 /// The file is unreadable or has no certificate. The error names the file and its flag (law 2).
-pub fn certificates(path: &Path, flag: &str) -> Result<Vec<CertificateDer<'static>>, String> {
+pub fn certificates(path: &Path, flag: &str) -> Result<Vec<CertificateDer<'static>>, Cause> {
     authorities(path, flag, true).map(|(found, _)| found)
 }
 
@@ -147,14 +147,11 @@ pub(crate) fn authorities(
     path: &Path,
     flag: &str,
     may_be_cut: bool,
-) -> Result<(Vec<CertificateDer<'static>>, bool), String> {
+) -> Result<(Vec<CertificateDer<'static>>, bool), Cause> {
     let bytes = bytes_of(path, flag)?;
     let blocks = Blocks::of(&bytes);
     if blocks.is_cut && !may_be_cut {
-        return Err(format!(
-            "{}: it ends within a PEM block: write the whole file",
-            place(path, flag)
-        ));
+        return Err(at(place(path, flag), "it ends within a PEM block: write the whole file"));
     }
     let found = blocks.whole.iter().filter(|block| is_certificate(block));
     let found: Vec<_> = found.map(|block| block.contents().to_vec().into()).collect();
@@ -162,7 +159,7 @@ pub(crate) fn authorities(
         return Ok((found, blocks.is_cut));
     }
     let (place, cause) = (place(path, flag), lack(&bytes, &blocks, "it has no such part"));
-    Err(format!("{place}: no certificate is in it: {cause}; it must be PEM with CERTIFICATE"))
+    Err(at(place, format!("no certificate is in it: {cause}; it must be PEM with CERTIFICATE")))
 }
 
 /// Whether a block is a certificate and nothing else. OpenSSL's `TRUSTED CERTIFICATE` has settings
@@ -178,17 +175,17 @@ pub(crate) fn damaged_blocks(path: &Path) -> usize {
 }
 
 /// Certificate revocation lists in DER, and an error if their file also has a damaged list.
-type Lists = (Vec<Vec<u8>>, Result<(), String>);
+type Lists = (Vec<Vec<u8>>, Result<(), Cause>);
 
 /// All revocation lists of a PEM file, or the only one of a DER file.
-fn lists(path: &Path, flag: &str) -> Result<Lists, String> {
+fn lists(path: &Path, flag: &str) -> Result<Lists, Cause> {
     let bytes = bytes_of(path, flag)?;
     let blocks = Blocks::of(&bytes);
     let lists: Vec<_> = blocks.labelled("X509 CRL").map(<[u8]>::to_vec).collect();
     Ok(match blocks.damaged {
         0 if lists.is_empty() => (vec![bytes], Ok(())),
         0 => (lists, Ok(())),
-        _ => (lists, Err(format!("{}: a list in it cannot be read: {DAMAGED}", place(path, flag)))),
+        _ => (lists, Err(at(place(path, flag), format!("a list in it cannot be read: {DAMAGED}")))),
     })
 }
 
@@ -204,7 +201,7 @@ pub(crate) struct Revoked {
 
 impl Revoked {
     /// Collects the serial numbers of these revocation lists.
-    pub fn of(lists: Vec<Vec<u8>>, flag: &str) -> Result<Revoked, String> {
+    pub fn of(lists: Vec<Vec<u8>>, flag: &str) -> Result<Revoked, Cause> {
         let (serials, damage) = all_serials(&lists, flag);
         damage.map(|()| Revoked { serials: Arc::new(serials), lists, has_more: false })
     }
@@ -216,7 +213,7 @@ impl Revoked {
     /// # Errors
     /// The file is unreadable or damaged; the error names it and its flag (law 2). No revocation is
     /// lifted then.
-    pub fn read(&mut self, path: &Path, flag: &str) -> Result<(), String> {
+    pub fn read(&mut self, path: &Path, flag: &str) -> Result<(), Cause> {
         let (lists, damage) = lists(path, flag)?;
         if lists == self.lists && !self.has_more {
             return damage;
@@ -235,26 +232,23 @@ impl Revoked {
 }
 
 /// The serial numbers in the readable lists, and the error of the first unreadable list.
-fn all_serials(lists: &[Vec<u8>], flag: &str) -> (BTreeSet<Vec<u8>>, Result<(), String>) {
+fn all_serials(lists: &[Vec<u8>], flag: &str) -> (BTreeSet<Vec<u8>>, Result<(), Cause>) {
     let (mut found, mut damage) = (BTreeSet::new(), Ok(()));
     for list in lists {
-        let taken = serials(list).map(|serials| found.extend(serials));
-        damage = damage.and(taken.map_err(|why| format!("{flag}: {why}")));
+        let taken = serials(list, flag).map(|serials| found.extend(serials));
+        damage = damage.and(taken);
     }
     (found, damage)
 }
 
 /// The serial numbers in a list of revoked certificates.
-fn serials(der: &[u8]) -> Result<Vec<Vec<u8>>, String> {
+fn serials(der: &[u8], flag: &str) -> Result<Vec<Vec<u8>>, Cause> {
     let (rest, list) = CertificateRevocationList::from_der(der).map_err(|error| {
-        format!("no list of revoked certificates (a CRL, DER or PEM) is in it: {error}")
+        at(flag, format!("no list of revoked certificates (a CRL, DER or PEM) is in it: {error}"))
     })?;
     if !rest.is_empty() {
-        return Err(
-            "other bytes follow the list of revoked certificates: a file with several lists \
-                    must be PEM"
-                .to_owned(),
-        );
+        let why = "other bytes follow the list of revoked certificates";
+        return Err(at(flag, format!("{why}: a file with several lists must be PEM")));
     }
     let revoked = list.iter_revoked_certificates();
     Ok(revoked.map(|one| without_zeros(one.raw_serial()).to_vec()).collect())
@@ -271,18 +265,23 @@ fn lack(file: &[u8], blocks: &Blocks, otherwise: &'static str) -> &'static str {
 
 const DAMAGED: &str = "a BEGIN or END line is damaged or missing, or a part is not base64";
 
+/// The error about a file. `place` names its flag (law 2).
+pub(crate) fn at(place: impl Display, why: impl Display) -> Cause {
+    FaultKind::Setting.because(format_args!("{place}: {why}"))
+}
+
 fn place(path: &Path, flag: &str) -> String {
     format!("{flag} {}", path.display())
 }
 
-fn bytes_of(path: &Path, flag: &str) -> Result<Vec<u8>, String> {
+fn bytes_of(path: &Path, flag: &str) -> Result<Vec<u8>, Cause> {
     bytes_at(path, &place(path, flag))
 }
 
-fn bytes_at(path: &Path, place: &str) -> Result<Vec<u8>, String> {
+fn bytes_at(path: &Path, place: &str) -> Result<Vec<u8>, Cause> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
-    read.map_err(|error| format!("{place}: cannot be read: {error}"))?;
+    read.map_err(|error| at(place, format!("cannot be read: {error}")))?;
     Ok(bytes)
 }
 
@@ -291,7 +290,7 @@ fn bytes_at(path: &Path, place: &str) -> Result<Vec<u8>, String> {
 ///
 /// # Errors
 /// None is found.
-pub fn of_the_system() -> Result<Vec<CertificateDer<'static>>, String> {
+pub fn of_the_system() -> Result<Vec<CertificateDer<'static>>, Cause> {
     // Damaged certificates are skipped.
     let read = |path: PathBuf| certificates(&path, "").unwrap_or_default();
     let named = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
@@ -302,12 +301,8 @@ pub fn of_the_system() -> Result<Vec<CertificateDer<'static>>, String> {
     found.extend(entries.map(|entry| entry.path()).filter(|path| path.is_file()).flat_map(read));
     found.sort_unstable_by(|a, b| a[..].cmp(&b[..]));
     found.dedup();
-    match found.is_empty() {
-        true => {
-            Err("the system has no certificates that it trusts: name a file of your own".into())
-        }
-        false => Ok(found),
-    }
+    let none = "the system has no certificates that it trusts: name a file of your own";
+    if found.is_empty() { Err(FaultKind::Setting.because(none)) } else { Ok(found) }
 }
 
 const SYSTEM_FILES: [&str; 5] = [

@@ -129,13 +129,7 @@ fn step(
     let is_first = connection.is_none();
     let mut connection = match connection.map_or_else(|| begin(credentials, role, came), Ok) {
         Ok(connection) => connection,
-        Err(why) => {
-            return Step {
-                connection: None,
-                answer: Vec::new(),
-                result: Err(Failure::Refused(why)),
-            };
-        }
+        Err(why) => return Step { connection: None, answer: Vec::new(), result: Err(why) },
     };
     let fed = feed(&mut connection, came);
     let result =
@@ -147,12 +141,12 @@ fn step(
     Step { connection: Some(connection), answer, result }
 }
 
-fn begin(credentials: &Credentials, role: Role, came: &[u8]) -> Result<Box<Connection>, String> {
+fn begin(credentials: &Credentials, role: Role, came: &[u8]) -> Result<Box<Connection>, Failure> {
     let connection = match role {
         Role::Server => credentials.accepted(came).map(Connection::Server),
         Role::Client(name) => credentials.dialled(name).map(Connection::Client),
     };
-    connection.map(Box::new)
+    connection.map(Box::new).map_err(Failure::Refused)
 }
 
 impl Credentials {

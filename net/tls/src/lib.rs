@@ -41,7 +41,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use holdfast_core::store::{Fault, FaultKind};
+use holdfast_core::store::{Cause, Fault, FaultKind};
 use holdfast_net::runtime::thread::PeriodicThread;
 use rustls::{ClientConfig, ServerConfig};
 use tokio::sync::Semaphore;
@@ -205,7 +205,7 @@ impl State {
             results.push(self.revoked.read(path, &options.side.crl_flag()));
             has_changed |= self.revoked.serials != before;
         }
-        (has_changed, results.into_iter().filter_map(Result::err).collect())
+        (has_changed, results.into_iter().filter_map(|result| Some(result.err()?.text)).collect())
     }
 }
 
@@ -247,16 +247,14 @@ impl MemberTls {
     /// # Errors
     /// See [`Credentials::open`].
     pub fn open(config: &impl TlsSettings) -> Result<MemberTls, Fault> {
-        let fault = |cause: String| {
-            Fault::of(FaultKind::Setting, "cannot prepare TLS", "the command line", cause)
-        };
+        let fault = |cause: Cause| cause.at("cannot prepare TLS", "the command line");
         let open = |side| {
             let Some((options, hosts)) = config.wanted(side) else { return Ok(None) };
             Credentials::open(options.clone(), config.data_dir(), &hosts).map(Some).map_err(fault)
         };
         let (clients, peers) = (open(Side::Clients)?, open(Side::Peers)?);
         let all: Vec<_> = clients.iter().chain(&peers).collect();
-        Credentials::watch_all(&all).map_err(|error| fault(error.to_string()))?;
+        Credentials::watch_all(&all).map_err(|error| fault(FaultKind::Setting.because(error)))?;
         Ok(MemberTls { clients, peers })
     }
 
@@ -295,7 +293,7 @@ impl Credentials {
         mut options: TlsOptions,
         data_dir: &Path,
         hosts: &[String],
-    ) -> Result<Arc<Credentials>, String> {
+    ) -> Result<Arc<Credentials>, Cause> {
         let trusts_all = options.auto && options.own.is_none();
         if trusts_all {
             let directory = data_dir.join("fixtures").join(options.side.name());
@@ -413,7 +411,7 @@ impl Credentials {
                     self.tallies.reloads.fetch_add(1, Ordering::Relaxed);
                     info!(endpoint = side, "TLS files have changed; new connections go by them");
                 }
-                Err(why) => errors.push(why),
+                Err(why) => errors.push(why.text),
             }
         }
         let trouble = (!errors.is_empty()).then(|| errors.join("; "));

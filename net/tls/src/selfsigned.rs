@@ -16,6 +16,7 @@ use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fs, io};
 
+use holdfast_core::store::Cause;
 use holdfast_storage::disk::{make_folder, rename_file, write_file};
 use rcgen::{
     CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, KeyPair,
@@ -24,26 +25,28 @@ use rcgen::{
 use tracing::{info, warn};
 
 use crate::KeyFiles;
+use crate::files::at;
 
 /// The files in `directory`. If they are missing, a new certificate is made for these hosts.
 ///
 /// # Errors
 /// The directory cannot be written; a host is neither a name nor an address.
-pub fn provide(directory: &Path, hosts: &[String], years: u64) -> Result<KeyFiles, String> {
+pub fn provide(directory: &Path, hosts: &[String], years: u64) -> Result<KeyFiles, Cause> {
     let files =
         KeyFiles { certificate: directory.join("cert.pem"), key: directory.join("key.pem") };
     if has_text(&files.certificate) && has_text(&files.key) {
         return Ok(files);
     }
-    let failed = |cause: String| {
-        format!("cannot make a certificate of its own in {}: {cause}", directory.display())
-    };
-    let (certificate, key) = make(hosts, years).map_err(failed)?;
+    let what = format!("cannot make a certificate of its own in {}", directory.display());
+    let serial = aws_lc_rs::rand::generate(&aws_lc_rs::rand::SystemRandom::new());
+    let serial = serial.map_err(|_| at(&what, "the kernel gives no random numbers"))?;
+    let serial = u64::from_le_bytes(serial.expose()).max(1);
+    let (certificate, key) = make(hosts, years, serial).map_err(|error| at(&what, error))?;
     let written = make_folder(directory)
         .and_then(|()| remove(&files.certificate))
         .and_then(|()| write(&files.key, &key))
         .and_then(|()| write(&files.certificate, &certificate));
-    written.map_err(|error| failed(error.to_string()))?;
+    written.map_err(|error| at(&what, error))?;
     info!(
         cert_file = %files.certificate.display(),
         key_file = %files.key.display(),
@@ -56,25 +59,22 @@ pub fn provide(directory: &Path, hosts: &[String], years: u64) -> Result<KeyFile
     Ok(files)
 }
 
-fn make(hosts: &[String], years: u64) -> Result<(String, String), String> {
+fn make(hosts: &[String], years: u64, serial: u64) -> Result<(String, String), rcgen::Error> {
     let named: Vec<String> = hosts.iter().filter(|host| !host.is_empty()).cloned().collect();
-    let mut params = CertificateParams::new(named).map_err(|error| error.to_string())?;
+    let mut params = CertificateParams::new(named)?;
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::OrganizationName, "etcd");
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyEncipherment];
     // Members are also clients of each other.
     params.extended_key_usages =
         vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-    let number = aws_lc_rs::rand::generate(&aws_lc_rs::rand::SystemRandom::new());
-    let number = number.map_err(|_| "the kernel gives no random numbers")?;
-    let number = u64::from_le_bytes(number.expose()).max(1);
-    params.serial_number = Some(SerialNumber::from(number));
+    params.serial_number = Some(SerialNumber::from(serial));
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     params.not_before = date_time_ymd(1970, 1, 1) + since;
     params.not_after =
         params.not_before + YEAR * u32::try_from(years).unwrap_or(YEARS_MAX).min(YEARS_MAX);
-    let key = KeyPair::generate().map_err(|error| error.to_string())?;
-    let certificate = params.self_signed(&key).map_err(|error| error.to_string())?;
+    let key = KeyPair::generate()?;
+    let certificate = params.self_signed(&key)?;
     Ok((certificate.pem(), key.serialize_pem()))
 }
 

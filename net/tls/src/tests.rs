@@ -59,7 +59,7 @@ impl Folder {
     }
 
     fn open(&self, options: TlsOptions) -> Result<Arc<Credentials>, String> {
-        Credentials::open(options, self.path(), &["127.0.0.1".to_owned()])
+        Credentials::open(options, self.path(), &["127.0.0.1".to_owned()]).map_err(|why| why.text)
     }
 }
 

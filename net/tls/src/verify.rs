@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use holdfast_core::store::Cause;
 use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::CryptoProvider;
@@ -30,7 +31,7 @@ use rustls::{
 };
 use tracing::warn;
 
-use crate::files::{Identity, Material};
+use crate::files::{Identity, Material, at};
 use crate::keys::{PublicKey, Scheme, TLS_SCHEMES};
 use crate::names::{Allowed, Names};
 use crate::suites::{Protocol, Version};
@@ -47,7 +48,7 @@ impl Ready {
         revoked: &Serials,
         options: &TlsOptions,
         trusts_all: bool,
-    ) -> Result<Ready, String> {
+    ) -> Result<Ready, Cause> {
         let provider = options.protocol.provider();
         let trusted = || {
             let trusted = match &material.trusted {
@@ -64,7 +65,7 @@ impl Ready {
             let guard = guard.transpose()?.map(Arc::new);
             let with = |provider| server(own, options, guard.clone(), provider);
             let quick = Arc::new(without_p384(&provider));
-            Ok::<_, String>(Servers { any: with(&provider)?, quick: with(&quick)? })
+            Ok::<_, Cause>(Servers { any: with(&provider)?, quick: with(&quick)? })
         });
         let client = match options.side {
             Side::Peers => {
@@ -80,7 +81,7 @@ impl Ready {
         let names = names.map(|first| Names::of(first)).transpose().map_err(|why| {
             let certificate = options.own.as_ref().map(|files| files.certificate.display());
             let certificate = certificate.map(|path| path.to_string()).unwrap_or_default();
-            format!("{} {certificate}: {why}", options.side.flag("cert-file"))
+            at(format!("{} {certificate}", options.side.flag("cert-file")), why)
         })?;
         let trust_changes = trust_changes(material);
         Ok(Ready {
@@ -159,12 +160,12 @@ impl TrustedFile {
     ///
     /// # Errors
     /// The file has no certificate, or one that cannot be read.
-    pub fn open(path: &Path, flag: &str) -> Result<TrustedFile, String> {
+    pub fn open(path: &Path, flag: &str) -> Result<TrustedFile, Cause> {
         let last = Mutex::new(TrustedFile::read(path, flag, true)?);
         Ok(TrustedFile { path: path.to_owned(), flag: flag.to_owned(), last })
     }
 
-    fn read(path: &Path, flag: &str, may_be_cut: bool) -> Result<(Arc<Trusted>, bool), String> {
+    fn read(path: &Path, flag: &str, may_be_cut: bool) -> Result<(Arc<Trusted>, bool), Cause> {
         let (found, is_cut) = files::authorities(path, flag, may_be_cut)?;
         Ok((Arc::new(Trusted::from(&found, &format!("{flag} {}", path.display()))?), is_cut))
     }
@@ -175,7 +176,7 @@ impl TrustedFile {
         if self.path.is_file() || !self.path.exists() {
             match TrustedFile::read(&self.path, &self.flag, last.1) {
                 Ok(read) => *last = read,
-                Err(error) => warn!(error, "the authorities from before are trusted"),
+                Err(error) => warn!(error = error.text, "the authorities from before are trusted"),
             }
         }
         last.0.clone()
@@ -195,16 +196,16 @@ impl Trusted {
     ///
     /// # Errors
     /// One of the certificates cannot be read.
-    pub fn from(named: &[CertificateDer<'static>], place: &str) -> Result<Trusted, String> {
+    pub fn from(named: &[CertificateDer<'static>], place: &str) -> Result<Trusted, Cause> {
         let certificates = named.iter().map(|der| Certificate::of(der)).collect::<Result<_, _>>();
         let certificates = certificates.map_err(|error| {
-            format!("{place}: a certificate in it cannot be used to check others: {error}")
+            at(place, format!("a certificate in it cannot be used to check others: {error}"))
         })?;
         Ok(Trusted { certificates, allowed: Allowed::All, revoked: Arc::default() })
     }
 
     /// The certificates that the system trusts. Damaged ones are skipped.
-    pub fn by_the_system() -> Result<Trusted, String> {
+    pub fn by_the_system() -> Result<Trusted, Cause> {
         files::of_the_system().map(Trusted::usable)
     }
 
@@ -269,7 +270,7 @@ fn server(
     options: &TlsOptions,
     guard: Option<Arc<ClientCertificateCheck>>,
     provider: &Arc<CryptoProvider>,
-) -> Result<Arc<ServerConfig>, String> {
+) -> Result<Arc<ServerConfig>, Cause> {
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&options.protocol.versions())
         .map_err(|error| unusable(options, &error))?;
@@ -330,7 +331,7 @@ pub(crate) fn read_identity(
     flags: &[String; 2],
     known: Option<&Identity>,
     protocol: &Protocol,
-) -> Result<Identity, String> {
+) -> Result<Identity, Cause> {
     let identity = Identity::read(files, &flags[0], &flags[1])?;
     if known != Some(&identity) {
         certified(&identity, &protocol.provider())
@@ -339,25 +340,23 @@ pub(crate) fn read_identity(
     Ok(identity)
 }
 
-fn unusable(options: &TlsOptions, error: &Error) -> String {
+fn unusable(options: &TlsOptions, error: &Error) -> Cause {
     let flags = ["cert-file", "key-file"].map(|flag| options.side.flag(flag));
     unfit(options.own.as_ref(), &flags, error)
 }
 
-fn unfit(files: Option<&KeyFiles>, [cert, key]: &[String; 2], error: &Error) -> String {
+fn unfit(files: Option<&KeyFiles>, [cert, key]: &[String; 2], error: &Error) -> Cause {
     let shown = files.map(|files| {
         format!("{cert} {} with {key} {}", files.certificate.display(), files.key.display())
     });
     let shown = shown.unwrap_or_else(|| "the TLS flags".to_owned());
     match error {
         Error::InconsistentKeys(_) => {
-            format!(
-                "{shown}: the key is not that of the certificate: give two that belong together"
-            )
+            at(shown, "the key is not that of the certificate: give two that belong together")
         }
         // rustls would call this an "unexpected error".
-        Error::General(cause) => format!("{shown}: cannot be used: {cause}"),
-        error => format!("{shown}: cannot be used: {error}"),
+        Error::General(cause) => at(shown, format!("cannot be used: {cause}")),
+        error => at(shown, format!("cannot be used: {error}")),
     }
 }
 

@@ -216,7 +216,8 @@ impl Network {
     fn trust(&self) -> Result<Arc<ClientConfig>, String> {
         let trusted = match &self.ca_bundle {
             Some(path) => {
-                Trusted::from(&files::certificates(path, "AWS_CA_BUNDLE")?, "AWS_CA_BUNDLE")?
+                let found = files::certificates(path, "AWS_CA_BUNDLE").map_err(|why| why.text)?;
+                Trusted::from(&found, "AWS_CA_BUNDLE").map_err(|why| why.text)?
             }
             None => Trusted::by_the_system().map_err(|why| format!("{why} in AWS_CA_BUNDLE"))?,
         };
