@@ -23,7 +23,7 @@ use holdfast_core::id::{ClusterId, MemberId, Position};
 use holdfast_core::limits::Limits;
 use holdfast_core::machine::{Applied, Machine, takeover};
 use holdfast_core::mvcc::memory_store::MemoryStore;
-use holdfast_core::store::Store;
+use holdfast_core::store::{Cause, Store};
 use holdfast_core::takeover::{Mixed, Release};
 use holdfast_etcdfile::{Lease, Member, Plan, RecordKey, State, Writer};
 use holdfast_member::takeover::Imported;
@@ -58,7 +58,7 @@ pub fn etcd_peer(data: &[u8]) {
 }
 
 /// The messages of a stream, up to its first error.
-fn read(kind: Kind, bytes: &[u8], read_bytes: usize) -> Vec<Result<Message, String>> {
+fn read(kind: Kind, bytes: &[u8], read_bytes: usize) -> Vec<Result<Message, Cause>> {
     let (mut reader, mut found) = (Reader::new(kind, 1, 2), Vec::new());
     for piece in bytes.chunks(read_bytes) {
         reader.push(piece);

@@ -35,15 +35,21 @@ pub enum FaultKind {
     LostVote,
     /// No copy of the superblock is valid, so the member's identity is unknown.
     LostBirth,
+    /// A snapshot, an object of an archive or a file of etcd is damaged.
+    DamagedSource,
     /// A copy of a running member lacks a file of its state.
     IncompleteCopy,
     /// A value cannot be read now, and the same read may succeed later. Carries the system's error,
     /// unless that error indicates damage.
     Unreadable(Option<SystemError>),
-    /// The system has refused an operation on the member's files.
+    /// The system has refused an operation on files.
     Disk(SystemError),
     /// The system has refused something else, such as a port or a thread.
     System(SystemError),
+    /// A connection to another process has failed, or its answer has not come in time.
+    Connection,
+    /// Another process has refused a request, or has sent something that cannot be used.
+    Protocol,
     /// The flags are wrong, or do not fit the files or the peers. The cause names the flags.
     Setting,
     /// An assumption of Holdfast does not hold. The `Case` selects the remedy.
@@ -91,6 +97,20 @@ impl FaultKind {
 }
 
 impl Cause {
+    /// The system has refused an operation on files. The text is `context: error`.
+    pub fn disk(context: impl fmt::Display, error: impl Borrow<io::Error>) -> Cause {
+        FaultKind::Disk(SystemError::of(error.borrow())).because(error.borrow()).under(context)
+    }
+
+    pub fn system(context: impl fmt::Display, error: io::Error) -> Cause {
+        FaultKind::System(SystemError::of(&error)).because(error).under(context)
+    }
+
+    /// Puts `context` and a colon before the text.
+    pub fn under(self, context: impl fmt::Display) -> Cause {
+        self.kind.because(format_args!("{context}: {self}"))
+    }
+
     pub fn at(self, what: &'static str, place: impl Into<String>) -> Fault {
         Fault { what: what.into(), place: place.into(), cause: self.text, kind: self.kind }
     }
@@ -99,6 +119,28 @@ impl Cause {
 impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)
+    }
+}
+
+impl Error for Cause {}
+
+impl From<Fault> for Cause {
+    fn from(fault: Fault) -> Cause {
+        fault.kind.because(fault)
+    }
+}
+
+/// For errors of files only, because the kind is [`FaultKind::Disk`].
+impl From<io::Error> for Cause {
+    fn from(error: io::Error) -> Cause {
+        FaultKind::Disk(SystemError::of(&error)).because(error)
+    }
+}
+
+/// For callers that only show the error.
+impl From<Cause> for String {
+    fn from(cause: Cause) -> String {
+        cause.text
     }
 }
 

@@ -15,11 +15,13 @@ use holdfast_core::api::request::{Identity, Op};
 use holdfast_core::entry::codec;
 use holdfast_core::entry::command::Command;
 use holdfast_core::id::MemberId;
+use holdfast_core::store::Cause;
 use holdfast_core::takeover::Release;
 use holdfast_etcdfile::MemberChange as Logged;
 use prost::Message;
 use serde_json::{Value, json};
 
+use crate::invalid;
 use crate::raftpb::{ConfChange, FOREIGN_ID};
 
 const ADD_VOTER: i32 = 0;
@@ -30,15 +32,11 @@ const ADD_LEARNER: i32 = 3;
 /// The size limit of a membership change. Parsed JSON needs many times the memory of its text.
 const CHANGE_BYTES_MAX: usize = 4 << 20;
 
-pub(crate) fn from_etcd(
-    data: &Bytes,
-    release: Release,
-    learners_max: u64,
-) -> Result<Bytes, String> {
+pub(crate) fn from_etcd(data: &Bytes, release: Release, learners_max: u64) -> Result<Bytes, Cause> {
     if data.len() > CHANGE_BYTES_MAX {
-        return Err(format!("a change of members has {} bytes", data.len()));
+        return Err(invalid(format!("a change of members has {} bytes", data.len())));
     }
-    let logged = ConfChange::decode(data.clone()).map_err(|error| error.to_string())?;
+    let logged = ConfChange::decode(data.clone()).map_err(invalid)?;
     let id = MemberId(logged.member);
     let context: Value = serde_json::from_slice(&logged.context).unwrap_or_default();
     let own = context["holdfast"].as_str().and_then(|text| STANDARD.decode(text).ok());
@@ -48,8 +46,8 @@ pub(crate) fn from_etcd(
     {
         return Ok(own);
     }
-    let change = match Logged::decode(data)? {
-        Logged::Add(_) if id.0 == 0 => return Err("it adds the member 0".into()),
+    let change = match Logged::decode(data).map_err(invalid)? {
+        Logged::Add(_) if id.0 == 0 => return Err(invalid("it adds the member 0")),
         Logged::Add(member) => MemberChange::Add {
             id,
             peer_urls: member.peer_urls,
@@ -64,10 +62,9 @@ pub(crate) fn from_etcd(
     Ok(codec::encode_with_original(&command, data).expect("it is no transaction"))
 }
 
-pub(crate) fn to_etcd(data: &Bytes) -> Result<Bytes, String> {
-    let Command { id, etcd, op, .. } =
-        codec::decode_change(data).map_err(|error| error.to_string())?;
-    let Op::Member(change) = op else { return Err("it changes no member".into()) };
+pub(crate) fn to_etcd(data: &Bytes) -> Result<Bytes, Cause> {
+    let Command { id, etcd, op, .. } = codec::decode_change(data).map_err(invalid)?;
+    let Op::Member(change) = op else { return Err(invalid("it changes no member")) };
     let member = change.id().0;
     let (kind, mut context) = kind_and_context(change)?;
     context["id"] = member.into();
@@ -78,7 +75,7 @@ pub(crate) fn to_etcd(data: &Bytes) -> Result<Bytes, String> {
     Ok(ConfChange { id, kind, member, context: context.to_string().into() }.encode_to_vec().into())
 }
 
-fn kind_and_context(change: MemberChange) -> Result<(i32, Value), String> {
+fn kind_and_context(change: MemberChange) -> Result<(i32, Value), Cause> {
     Ok(match change {
         MemberChange::Add { peer_urls, is_learner, .. } => {
             let kind = if is_learner { ADD_LEARNER } else { ADD_VOTER };
@@ -87,7 +84,7 @@ fn kind_and_context(change: MemberChange) -> Result<(i32, Value), String> {
         MemberChange::Promote { .. } => (ADD_VOTER, json!({ "isPromote": true })),
         MemberChange::Update { peer_urls, .. } => (UPDATE, json!({ "peerURLs": peer_urls })),
         MemberChange::Remove { .. } => (REMOVE, json!({})),
-        MemberChange::ForceNew { .. } => return Err("it forces a new cluster".into()),
+        MemberChange::ForceNew { .. } => return Err(invalid("it forces a new cluster")),
         MemberChange::BeginHistory(marker) => kind_and_context(marker.stored_change())?,
     })
 }

@@ -20,13 +20,14 @@ use holdfast_core::entry::command::Command;
 use holdfast_core::entry::{Entry, EntryKind, codec};
 use holdfast_core::id::{Incarnation, MemberId, Position, RequestId};
 use holdfast_core::limits::Limits;
+use holdfast_core::store::Cause;
 use holdfast_core::takeover::Release;
 use holdfast_net::wire::decode_logged;
 use prost::Message;
 use prost::encoding::{DecodeContext, decode_key, message, skip_field};
 
 use crate::request::{self, DowngradeInfo, Login, VersionText};
-use crate::{change, raftpb};
+use crate::{change, invalid, raftpb};
 
 /// The size limit of a translated entry. It equals that of Holdfast's own requests.
 const ENTRY_BYTES_MAX: usize = 32 << 20;
@@ -73,14 +74,14 @@ struct Header {
 }
 
 /// Translates a log entry from an etcd that runs `release`.
-pub fn from_etcd(entry: &raftpb::Entry, release: Release, flags: Flags) -> Result<Entry, String> {
+pub fn from_etcd(entry: &raftpb::Entry, release: Release, flags: Flags) -> Result<Entry, Cause> {
     let (kind, translated) = match entry.kind {
         raftpb::NORMAL if entry.data.is_empty() => (EntryKind::Normal, Ok(Bytes::new())),
         raftpb::NORMAL => (EntryKind::Normal, translate(&entry.data, release, flags)),
         raftpb::CONF_CHANGE => {
             (EntryKind::ConfChange, change::from_etcd(&entry.data, release, flags.learners_max))
         }
-        other => return Err(format!("it has the unknown kind {other}")),
+        other => return Err(invalid(format!("it has the unknown kind {other}"))),
     };
     let data = translated.ok().filter(|data| data.len() <= ENTRY_BYTES_MAX).unwrap_or_else(|| {
         let command =
@@ -88,29 +89,32 @@ pub fn from_etcd(entry: &raftpb::Entry, release: Release, flags: Flags) -> Resul
         codec::encode_with_original(&command, &entry.data).expect("it is no transaction")
     });
     if data.len() > ENTRY_BYTES_MAX {
-        return Err(format!("it needs {} bytes, and the limit is {ENTRY_BYTES_MAX}", data.len()));
+        return Err(invalid(format!(
+            "it needs {} bytes, and the limit is {ENTRY_BYTES_MAX}",
+            data.len()
+        )));
     }
     Ok(Entry { at: Position::new(entry.index, entry.term), kind, data })
 }
 
 /// Translates an entry for an etcd.
-pub fn to_etcd(entry: &Entry) -> Result<raftpb::Entry, String> {
+pub fn to_etcd(entry: &Entry) -> Result<raftpb::Entry, Cause> {
     let is_normal = entry.kind == EntryKind::Normal;
     let data = match codec::original_of(&entry.data) {
         Some(original) => original,
         None if !is_normal => change::to_etcd(&entry.data)?,
-        None => match &codec::decode_entry(&entry.data).map_err(|error| error.to_string())?[..] {
+        None => match &codec::decode_entry(&entry.data).map_err(invalid)?[..] {
             [] => Bytes::new(),
             [command] => encode(command, &entry.data),
-            _ => return Err("it has several commands".into()),
+            _ => return Err(invalid("it has several commands")),
         },
     };
     let kind = if is_normal { raftpb::NORMAL } else { raftpb::CONF_CHANGE };
     Ok(raftpb::Entry { kind, term: entry.at.term.0, index: entry.at.index.0, data })
 }
 
-fn translate(data: &Bytes, release: Release, flags: Flags) -> Result<Bytes, String> {
-    let mut envelope = Envelope::decode(data.clone()).map_err(|error| error.to_string())?;
+fn translate(data: &Bytes, release: Release, flags: Flags) -> Result<Bytes, Cause> {
+    let mut envelope = Envelope::decode(data.clone()).map_err(invalid)?;
     let header = envelope.header.take().unwrap_or_default();
     let command = if header.own_entry.is_empty() {
         let (identity, op) = operation(data, envelope, &header, flags)?;
@@ -123,8 +127,8 @@ fn translate(data: &Bytes, release: Release, flags: Flags) -> Result<Bytes, Stri
             _ => Command::of_etcd(release, header.id, identity, op),
         })
     } else {
-        let commands = codec::decode_entry(&header.own_entry).map_err(|error| error.to_string())?;
-        let [command] = commands.try_into().map_err(|_| "it has several commands")?;
+        let commands = codec::decode_entry(&header.own_entry).map_err(invalid)?;
+        let [command] = commands.try_into().map_err(|_| invalid("it has several commands"))?;
         command
     };
     if codec::encoded_len(&command) != usize::MAX && !command.op.is_unreadable() {
@@ -133,7 +137,7 @@ fn translate(data: &Bytes, release: Release, flags: Flags) -> Result<Bytes, Stri
             return Ok(plain);
         }
     }
-    codec::encode_with_original(&command, data).ok_or_else(|| "it is nested too deeply".into())
+    codec::encode_with_original(&command, data).ok_or_else(|| invalid("it is nested too deeply"))
 }
 
 /// Decodes a request from etcd's log into its user and its operation.
@@ -142,9 +146,12 @@ fn operation(
     envelope: Envelope,
     header: &Header,
     flags: Flags,
-) -> Result<(Identity, Op), String> {
-    let version =
-        |text: &str| Release::parse(text).map(Release::version).ok_or("it has an invalid version");
+) -> Result<(Identity, Op), Cause> {
+    let version = |text: &str| {
+        Release::parse(text)
+            .map(Release::version)
+            .ok_or_else(|| invalid("it has an invalid version"))
+    };
     let op = match envelope {
         Envelope { login: Some(Login { user, token }), .. } => {
             let user = String::from_utf8_lossy(&user).into_owned();
@@ -164,7 +171,7 @@ fn operation(
             Ok(Some(request)) => return Ok(request),
             Ok(None) => Op::Takeover(TakeoverOp::Nothing),
             // etcd 3.6 logs names that are not UTF-8, even for a client without permission.
-            Err(why) => match kind_about_users(data).ok_or(why)? {
+            Err(why) => match kind_about_users(data).ok_or_else(|| invalid(why))? {
                 USER_ADD | ROLE_ADD => {
                     let who =
                         Identity { user: header.user.clone(), auth_revision: header.auth_revision };

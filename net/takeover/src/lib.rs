@@ -15,6 +15,8 @@
 //! The crate is internal: any release may change it.
 #![doc(hidden)]
 
+use holdfast_core::store::{Cause, FaultKind};
+
 mod change;
 pub mod entry;
 pub mod members;
@@ -24,3 +26,8 @@ pub mod report;
 mod request;
 pub mod steps;
 pub mod stream;
+
+/// The error for a message or an answer that cannot be used.
+pub fn invalid(why: impl std::fmt::Display) -> Cause {
+    FaultKind::Protocol.because(why)
+}

@@ -6,7 +6,10 @@
 use holdfast_core::api::membership::{Membership, Version};
 use holdfast_core::api::response::Member;
 use holdfast_core::id::MemberId;
+use holdfast_core::store::Cause;
 use serde_json::{Value, json};
+
+use crate::invalid;
 
 #[derive(serde::Deserialize)]
 struct Listed {
@@ -21,9 +24,9 @@ struct Listed {
     is_learner: bool,
 }
 
-pub fn parse(page: &[u8]) -> Result<Vec<Member>, String> {
+pub fn parse(page: &[u8]) -> Result<Vec<Member>, Cause> {
     let listed: Vec<Listed> = serde_json::from_slice(page)
-        .map_err(|error| format!("its list of members is invalid: {error}"))?;
+        .map_err(|error| invalid(format!("its list of members is invalid: {error}")))?;
     let member = |one: Listed| Member {
         id: MemberId(one.id),
         name: one.name,

@@ -13,10 +13,11 @@ use bytes::Bytes;
 use holdfast_core::entry::{Entry, EntryKind};
 use holdfast_core::id::{Index, MemberId, Position, Term};
 use holdfast_core::message::{PeerHello, RaftKind, RaftMessage};
+use holdfast_core::store::Cause;
 use holdfast_core::takeover::Release;
 
 use crate::entry::{self, Flags};
-use crate::raftpb;
+use crate::{invalid, raftpb};
 
 /// etcd's numbers for the kinds of messages. Snapshots are not listed, because they do not travel
 /// as ordinary messages.
@@ -57,13 +58,13 @@ impl Inbound {
         &mut self,
         message: raftpb::Message,
         release: Release,
-    ) -> Result<RaftMessage, String> {
+    ) -> Result<RaftMessage, Cause> {
         let kind = KINDS.iter().find(|(_, number)| *number == message.kind);
-        let (kind, _) =
-            *kind.ok_or_else(|| format!("a message has the unknown kind {}", message.kind))?;
+        let (kind, _) = *kind
+            .ok_or_else(|| invalid(format!("a message has the unknown kind {}", message.kind)))?;
         let entries = message.entries.iter().map(|entry| match kind {
             RaftKind::Append | RaftKind::Propose => entry::from_etcd(entry, release, self.flags)
-                .map_err(|why| format!("entry {} cannot be translated: {why}", entry.index)),
+                .map_err(|why| why.under(format!("entry {} cannot be translated", entry.index))),
             RaftKind::ReadIndex if entry.data.len() == 8 => {
                 self.reads += 1;
                 Ok(context(
@@ -73,16 +74,16 @@ impl Inbound {
                 ))
             }
             RaftKind::ReadIndexResponse => Ok(context(entry.data.clone())),
-            _ => Err(format!("a message of the kind {kind:?} has an unexpected entry")),
+            _ => Err(invalid(format!("a message of the kind {kind:?} has an unexpected entry"))),
         });
-        let entries = entries.collect::<Result<Vec<Entry>, String>>()?;
+        let entries = entries.collect::<Result<Vec<Entry>, Cause>>()?;
         let log = Position::new(message.index, message.log_term);
         let follows = |before: Position, entry: &Entry| {
             let is_next = before.index.0.checked_add(1) == Some(entry.at.index.0);
             (is_next && before.term <= entry.at.term).then_some(entry.at)
         };
         if kind == RaftKind::Append && entries.iter().try_fold(log, follows).is_none() {
-            return Err(format!("the entries after {log} are not in order"));
+            return Err(invalid(format!("the entries after {log} are not in order")));
         }
         Ok(RaftMessage {
             log: if kind == RaftKind::Heartbeat { Position::default() } else { log },
@@ -102,7 +103,7 @@ impl Inbound {
 }
 
 /// Translates a message for an etcd.
-pub fn to_etcd(message: &RaftMessage) -> Result<raftpb::Message, String> {
+pub fn to_etcd(message: &RaftMessage) -> Result<raftpb::Message, Cause> {
     let kind = KINDS.iter().find(|(kind, _)| *kind == message.kind);
     let with_data = |data| raftpb::Entry { data, ..raftpb::Entry::default() };
     let entries = message.entries.iter().map(|entry| match message.kind {
@@ -111,11 +112,11 @@ pub fn to_etcd(message: &RaftMessage) -> Result<raftpb::Message, String> {
             Ok(with_data(entry.data.slice(8..16)))
         }
         _ => entry::to_etcd(entry)
-            .map_err(|why| format!("entry {} cannot be sent to etcd: {why}", entry.at)),
+            .map_err(|why| why.under(format!("entry {} cannot be sent to etcd", entry.at))),
     });
     let has_commit = matches!(message.kind, RaftKind::Append | RaftKind::Heartbeat);
     Ok(raftpb::Message {
-        kind: kind.ok_or("a snapshot is no message")?.1,
+        kind: kind.ok_or_else(|| invalid("a snapshot is no message"))?.1,
         to: message.to.0,
         from: message.from.0,
         term: message.term.0,

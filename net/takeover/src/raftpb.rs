@@ -7,7 +7,10 @@
 //! Worked example: `08 08` is a heartbeat without a sender, which only shows that a stream is alive.
 
 use bytes::{Buf, Bytes};
+use holdfast_core::store::Cause;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
+
+use crate::invalid;
 
 /// The most bytes of a message. etcd sends 1 MiB of entries at a time, or one larger entry.
 pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
@@ -113,15 +116,15 @@ pub struct ConfChange {
 }
 
 impl Message {
-    pub fn read(bytes: Bytes) -> Result<Message, String> {
-        let text = |error| format!("a message cannot be decoded: {error}");
+    pub fn read(bytes: Bytes) -> Result<Message, Cause> {
+        let broken = |error| invalid(format!("a message cannot be decoded: {error}"));
         let (mut rest, mut fields) = (&bytes[..], 0..ENTRIES_MAX);
         while rest.has_remaining() {
-            fields.next().ok_or("a message has too many entries")?;
-            let (number, wire_type) = decode_key(&mut rest).map_err(text)?;
-            skip_field(wire_type, number, &mut rest, DecodeContext::default()).map_err(text)?;
+            fields.next().ok_or_else(|| invalid("a message has too many entries"))?;
+            let (number, wire_type) = decode_key(&mut rest).map_err(broken)?;
+            skip_field(wire_type, number, &mut rest, DecodeContext::default()).map_err(broken)?;
         }
-        prost::Message::decode(bytes).map_err(text)
+        prost::Message::decode(bytes).map_err(broken)
     }
 
     /// Merges the proposals of `next` into this message, if both propose only commands and the

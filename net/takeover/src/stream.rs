@@ -14,8 +14,10 @@
 //! stand for an append of entry 8 in term 2.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use holdfast_core::store::Cause;
 use prost::Message as _;
 
+use crate::invalid;
 use crate::raftpb::{self, ENTRIES_MAX, Entry, MESSAGE_BYTES_MAX, Message};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,7 +79,7 @@ impl Reader {
     }
 
     /// The next whole message. Keepalive messages are skipped.
-    pub fn pop(&mut self) -> Result<Option<Message>, String> {
+    pub fn pop(&mut self) -> Result<Option<Message>, Cause> {
         loop {
             let message = match (self.kind, self.buffer.first()) {
                 (_, None) => return Ok(None),
@@ -94,7 +96,9 @@ impl Reader {
                     continue;
                 }
                 (_, Some(2)) => self.take(1)?.map(Message::read).transpose()?,
-                (_, Some(other)) => return Err(format!("a record has the unknown kind {other}")),
+                (_, Some(other)) => {
+                    return Err(invalid(format!("a record has the unknown kind {other}")));
+                }
             };
             let Some(message) = message else { return Ok(None) };
             if (message.kind, message.from, message.to) != (raftpb::HEARTBEAT, 0, 0) {
@@ -105,14 +109,14 @@ impl Reader {
         }
     }
 
-    fn continue_append(&mut self) -> Result<Option<Message>, String> {
+    fn continue_append(&mut self) -> Result<Option<Message>, Cause> {
         while let Some((missing @ 1.., bytes)) = self.open {
             let Some(entry) = self.take(0)? else { return Ok(None) };
             if bytes + entry.len() > MESSAGE_BYTES_MAX {
-                return Err(format!("an append has more than {MESSAGE_BYTES_MAX} bytes"));
+                return Err(invalid(format!("an append has more than {MESSAGE_BYTES_MAX} bytes")));
             }
             self.open = Some((missing - 1, bytes + entry.len()));
-            self.next.entries.push(Entry::decode(entry).map_err(|error| error.to_string())?);
+            self.next.entries.push(Entry::decode(entry).map_err(invalid)?);
         }
         let Ok(commit) = self.buffer.try_get_u64() else { return Ok(None) };
         self.open = None;
@@ -121,7 +125,7 @@ impl Reader {
     }
 
     /// Takes the item whose length prefix is at `offset`, if all of it has arrived.
-    fn take(&mut self, offset: usize) -> Result<Option<Bytes>, String> {
+    fn take(&mut self, offset: usize) -> Result<Option<Bytes>, Cause> {
         let length = self.number(offset, MESSAGE_BYTES_MAX)?;
         Ok(length.filter(|length| self.buffer.len() >= offset + 8 + length).map(|length| {
             self.buffer.advance(offset + 8);
@@ -129,10 +133,10 @@ impl Reader {
         }))
     }
 
-    fn number(&self, offset: usize, max: usize) -> Result<Option<usize>, String> {
+    fn number(&self, offset: usize, max: usize) -> Result<Option<usize>, Cause> {
         match self.buffer[offset..].first_chunk().copied().map(u64::from_be_bytes) {
             Some(number) if number > max as u64 => {
-                Err(format!("the size {number} is above the limit of {max}"))
+                Err(invalid(format!("the size {number} is above the limit of {max}")))
             }
             number => Ok(number.map(|number| number as usize)),
         }

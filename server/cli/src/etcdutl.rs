@@ -16,6 +16,7 @@ use std::sync::LazyLock;
 
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
+use holdfast_core::store::Cause;
 use holdfast_net::wire::SERVER_VERSION;
 
 use crate::ctl::command_line::{completion, unknown_topic};
@@ -60,6 +61,12 @@ impl Failure {
     /// The command line is wrong.
     fn of_line(sentence: impl Into<String>) -> Failure {
         Failure { code: BAD_ARGUMENTS, sentence: sentence.into() }
+    }
+}
+
+impl From<Cause> for Failure {
+    fn from(cause: Cause) -> Failure {
+        cause.text.into()
     }
 }
 

@@ -17,7 +17,7 @@ pub mod service;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use holdfast_core::store::{Fault, FaultKind};
+use holdfast_core::store::{Cause, Fault, FaultKind, SystemError};
 use holdfast_settings::config::{Config, Discovery, MemberUrl, ids, initial_members};
 
 /// The configuration of a new member with the initial cluster from discovery; `None` if no
@@ -28,7 +28,9 @@ use holdfast_settings::config::{Config, Discovery, MemberUrl, ids, initial_membe
 pub fn complete(config: &Config) -> Result<Option<Config>, Fault> {
     let Some(discovery) = &config.discovery else { return Ok(None) };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| fault(discovery, error.to_string()))?;
+    let runtime = runtime.map_err(|error| {
+        fault(discovery, FaultKind::System(SystemError::of(&error)).because(error))
+    })?;
     let found = runtime.block_on(completed(config));
     // The wait is limited, because the system's resolver may still be busy with a slow lookup.
     runtime.shutdown_timeout(Duration::from_millis(100));
@@ -43,15 +45,15 @@ pub(crate) fn completed(config: &Config) -> LocalBoxFuture<'_, Result<Option<Con
     })
 }
 
-fn fault(discovery: &Discovery, cause: String) -> Fault {
+fn fault(discovery: &Discovery, cause: Cause) -> Fault {
     let place = match discovery {
         Discovery::Records { domain, .. } => domain.clone(),
         Discovery::Service(service) => service.endpoints.join(","),
     };
-    Fault::of(FaultKind::Setting, "cannot discover the cluster", place, cause)
+    cause.at("cannot discover the cluster", place)
 }
 
-async fn find(config: &Config, discovery: &Discovery) -> Result<Config, String> {
+async fn find(config: &Config, discovery: &Discovery) -> Result<Config, Cause> {
     let mut found = config.clone();
     let list = match discovery {
         #[cfg(feature = "dns")]
@@ -61,7 +63,7 @@ async fn find(config: &Config, discovery: &Discovery) -> Result<Config, String> 
             members::listed(&dns::Resolver::of_process()?, own, domain, name).await?
         }
         #[cfg(not(feature = "dns"))]
-        Discovery::Records { .. } => return Err(crate::features::missing("dns")),
+        Discovery::Records { .. } => return Err(wrong(crate::features::missing("dns"))),
         Discovery::Service(service) => {
             found.initial_cluster_token.clone_from(&service.token);
             let (id, _) = ids::of(&found);
@@ -70,6 +72,10 @@ async fn find(config: &Config, discovery: &Discovery) -> Result<Config, String> 
             service::join(service, id, own.join(",")).await?
         }
     };
-    found.initial_cluster = initial_members(&list, &config.name)?;
+    found.initial_cluster = initial_members(&list, &config.name).map_err(wrong)?;
     Ok(found)
+}
+
+fn wrong(why: impl std::fmt::Display) -> Cause {
+    FaultKind::Setting.because(why)
 }

@@ -46,36 +46,41 @@ pub mod archive {
     use holdfast_archive::catalog::Catalog;
     use holdfast_archive::name::Timeline;
     use holdfast_core::id::ClusterId;
+    use holdfast_core::store::Cause;
     use holdfast_member::archive::ArchiveConfig;
     use holdfast_member::edge::ThreadWake;
     use holdfast_settings::config::ArchiveFlags;
     use holdfast_storage::disk::Disk;
 
-    pub fn open(_: ArchiveFlags, _: ClusterId, _: ThreadWake) -> Result<ArchiveConfig, String> {
-        Err(super::missing("archive"))
+    fn missing() -> Cause {
+        super::FaultKind::Setting.because(super::missing("archive"))
     }
 
-    pub fn check_settings(_: &ArchiveFlags) -> Result<(), String> {
-        Err(super::missing("archive"))
+    pub fn open(_: ArchiveFlags, _: ClusterId, _: ThreadWake) -> Result<ArchiveConfig, Cause> {
+        Err(missing())
+    }
+
+    pub fn check_settings(_: &ArchiveFlags) -> Result<(), Cause> {
+        Err(missing())
     }
 
     pub async fn probe(
         flags: &ArchiveFlags,
         cluster: ClusterId,
-    ) -> Result<Vec<(ClusterId, Catalog)>, String> {
+    ) -> Result<Vec<(ClusterId, Catalog)>, Cause> {
         Ok(vec![(cluster, survey(&flags.url, cluster).await?)])
     }
 
-    pub async fn survey(url: &str, cluster: ClusterId) -> Result<Catalog, String> {
+    pub async fn survey(url: &str, cluster: ClusterId) -> Result<Catalog, Cause> {
         std::future::ready(catalog(url, cluster)).await
     }
 
-    pub fn catalog(_: &str, _: ClusterId) -> Result<Catalog, String> {
-        Err(super::missing("archive"))
+    pub fn catalog(_: &str, _: ClusterId) -> Result<Catalog, Cause> {
+        Err(missing())
     }
 
-    pub fn refill_log(_: &dyn Disk, _: &ArchiveFlags) -> Result<(Timeline, u64), String> {
-        Err(super::missing("archive"))
+    pub fn refill_log(_: &dyn Disk, _: &ArchiveFlags) -> Result<(Timeline, u64), Cause> {
+        Err(missing())
     }
 }
 

@@ -23,7 +23,7 @@ use holdfast_core::entry::HardState;
 use holdfast_core::id::{Position, Revision};
 use holdfast_core::machine;
 use holdfast_core::message::SnapshotMeta;
-use holdfast_core::store::{Batch, Mark, Store, View};
+use holdfast_core::store::{Batch, Cause, FaultKind, Mark, Store, SystemError, View};
 use holdfast_etcdfile::{Database, State, Sum, check_sum};
 use holdfast_storage::disk::Disk;
 use holdfast_storage::engine::{self, EngineIdentity, EngineOptions, ValueCache};
@@ -35,10 +35,10 @@ use crate::identity;
 pub type Progress<'p> = dyn FnMut(u64, u64) + 'p;
 
 /// Checks the length of a snapshot, and the checksum at its end.
-pub fn check(file: &(impl ReadAt + ?Sized), path: &Path) -> Result<(), String> {
+pub fn check(file: &(impl ReadAt + ?Sized), path: &Path) -> Result<(), Cause> {
     match check_sum(file, |_| {}) {
         Ok(Sum::Right) => Ok(()),
-        Ok(Sum::Missing) => Err(missing_sum(file, path)),
+        Ok(Sum::Missing) => Err(damaged(missing_sum(file, path))),
         Err(error) => Err(failed_check(&error, path)),
     }
 }
@@ -59,22 +59,22 @@ fn missing_sum(file: &(impl ReadAt + ?Sized), path: &Path) -> String {
     format!("snapshot missing hash: {path} {fault}. Copy it again, or use another snapshot")
 }
 
-/// The message for an error of [`check_sum`]. For a wrong checksum it begins like etcdutl's
+/// Explains an error of [`check_sum`]. For a wrong checksum the text begins like etcdutl's
 /// message, with the bytes of both checksums in decimal.
-pub fn failed_check(error: &holdfast_etcdfile::Error, path: &Path) -> String {
+pub fn failed_check(error: &holdfast_etcdfile::Error, path: &Path) -> Cause {
     let path = path.display();
     let holdfast_etcdfile::Error::Sum { stored, found } = error else {
-        return format!("{path}: {error}");
+        return kind_of(error).because(error).under(path);
     };
     let [stored, found] = [stored, found].map(|hex| {
         let byte = |at| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
         let bytes = (0..hex.len()).step_by(2).filter_map(byte);
         bytes.map(|byte| byte.to_string()).collect::<Vec<_>>().join(" ")
     });
-    format!(
+    damaged(format!(
         "expected sha256 [{stored}], got [{found}]: {path}: the snapshot is damaged: its checksum \
          is wrong"
-    )
+    ))
 }
 
 /// Imports a snapshot in either format. Returns the number of key records.
@@ -83,7 +83,7 @@ pub fn import_snapshot(
     new_state: &NewState<'_>,
     store: &mut dyn Store,
     progress: &mut Progress<'_>,
-) -> Result<u64, String> {
+) -> Result<u64, Cause> {
     match dump::is_dump(file) {
         true => dump::import(file, new_state, store, progress),
         false => take_base(file, new_state, store, progress).map(|(records, _)| records),
@@ -99,9 +99,9 @@ pub fn take_base(
     new_state: &NewState<'_>,
     store: &mut dyn Store,
     progress: &mut Progress<'_>,
-) -> Result<(u64, State), String> {
-    let database = Database::open(base).map_err(text)?;
-    let state = database.state().map_err(text)?;
+) -> Result<(u64, State), Cause> {
+    let database = Database::open(base).map_err(unusable)?;
+    let state = database.state().map_err(unusable)?;
     let records = database::import(&database, &state, new_state, store, progress)?;
     Ok((records, state))
 }
@@ -113,26 +113,26 @@ pub fn begin(
     log: WalOptions,
     at: Position,
     hard_state: HardState,
-) -> Result<engine::Import, String> {
-    let entropy = |error| format!("cannot draw random numbers: {error}");
+) -> Result<engine::Import, Cause> {
+    let entropy = |error| Cause::system("cannot draw random numbers", error);
     let wal = WalIdentity {
         cluster: identity.cluster,
         member: identity.member,
         incarnation: identity::incarnation().map_err(entropy)?,
         boot: identity::boot_id(),
     };
-    Wal::create_behind(&*disk, wal, log, at, hard_state).map_err(text)?;
+    Wal::create_behind(&*disk, wal, log, at, hard_state)?;
     let seed = identity::random().map_err(entropy)?;
     let options = EngineOptions {
         cache: Arc::new(ValueCache::new(CACHE_BYTES)),
         seed,
         ..EngineOptions::default()
     };
-    engine::Import::new(disk, identity, options).map(engine::Import::with_threads).map_err(text)
+    Ok(engine::Import::new(disk, identity, options)?.with_threads())
 }
 
 /// Makes the state durable. After that the member can start.
-pub fn end(mut store: engine::Import) -> Result<(), String> {
+pub fn end(mut store: engine::Import) -> Result<(), Cause> {
     machine::mark_restored(&mut store);
     let members = machine::members(&store);
     let ids = |is_learner| {
@@ -140,12 +140,12 @@ pub fn end(mut store: engine::Import) -> Result<(), String> {
         members.map(|member| member.id).collect()
     };
     let meta = SnapshotMeta { at: store.mark().applied, voters: ids(false), learners: ids(true) };
-    store.finish(meta).map_err(text)
+    Ok(store.finish(meta)?)
 }
 
 /// Raises the newest revision of a finished state as `new_state` says, and compacts the store
 /// there.
-pub fn bump_revision(new_state: &NewState<'_>, store: &mut dyn Store) -> Result<(), String> {
+pub fn bump_revision(new_state: &NewState<'_>, store: &mut dyn Store) -> Result<(), Cause> {
     let mark = store.mark();
     let (revision, compacted) = new_state.revisions(mark.revision.0, mark.compacted.0)?;
     store.absorb(&mut Batch::new(Mark { revision, compacted, ..mark }));
@@ -172,18 +172,37 @@ const REPORT_EACH: u64 = 4096;
 
 impl NewState<'_> {
     /// The newest and the compacted revision of the new state.
-    fn revisions(&self, newest: i64, compacted: i64) -> Result<(Revision, Revision), String> {
+    fn revisions(&self, newest: i64, compacted: i64) -> Result<(Revision, Revision), Cause> {
         let Some(bump) = self.bump else { return Ok((Revision(newest), Revision(compacted))) };
         let raised = i64::try_from(bump).ok().and_then(|bump| newest.checked_add(bump));
-        let raised = raised.ok_or("--bump-revision leads beyond the largest revision")?;
+        let raised = raised.ok_or_else(|| {
+            FaultKind::Setting.because("--bump-revision leads beyond the largest revision")
+        })?;
         Ok((Revision(raised), Revision(raised)))
     }
 }
 
-fn fault_of(store: &dyn Store) -> Result<(), String> {
-    store.fault().map_or(Ok(()), |fault| Err(text(fault)))
+fn fault_of(store: &dyn Store) -> Result<(), Cause> {
+    store.fault().map_or(Ok(()), |fault| Err(fault.into()))
 }
 
-fn text(error: impl Display) -> String {
-    error.to_string()
+/// The error for damage in the source of a restore.
+pub fn damaged(text: impl Display) -> Cause {
+    FaultKind::DamagedSource.because(text)
+}
+
+/// Converts an error of a file in etcd's formats.
+pub fn unusable(error: holdfast_etcdfile::Error) -> Cause {
+    kind_of(&error).because(error)
+}
+
+/// Tells a refusal of the system from damage.
+pub fn kind_of(error: &holdfast_etcdfile::Error) -> FaultKind {
+    use holdfast_etcdfile::Error;
+    match error {
+        Error::File(holdfast_bolt::Error::Read { cause, .. }) | Error::Unreadable { cause, .. } => {
+            FaultKind::Disk(SystemError::of(cause))
+        }
+        _ => FaultKind::DamagedSource,
+    }
 }

@@ -5,11 +5,13 @@
 use holdfast_archive::archiver::Pace;
 use holdfast_archive::catalog::Catalog;
 use holdfast_core::id::ClusterId;
+use holdfast_core::store::Cause;
 use holdfast_member::archive::ArchiveConfig;
 use holdfast_member::edge::ThreadWake;
 use holdfast_settings::archive_url::{Kind, kind};
 use holdfast_settings::config::ArchiveFlags;
 
+use crate::datadir::cause::{failed, unfit};
 use keys::PublicKeys;
 use location::ArchiveLocation;
 use uploader::Uploader;
@@ -32,11 +34,11 @@ pub fn open(
     flags: ArchiveFlags,
     cluster: ClusterId,
     wake: ThreadWake,
-) -> Result<ArchiveConfig, String> {
+) -> Result<ArchiveConfig, Cause> {
     let keys = flags.keys.as_deref().map(PublicKeys::read).transpose()?;
     let open = move || Ok(open_for_writing(&flags.url)?.of(cluster));
     let thread = Uploader::start(open, keys, wake);
-    let thread = thread.map_err(|error| format!("cannot start its thread: {error}"))?;
+    let thread = thread.map_err(|error| Cause::system("cannot start its thread", error))?;
     let (depot, pace) = (Box::new(thread), Pace::default());
     Ok(ArchiveConfig { depot, retention: flags.retention, pace })
 }
@@ -45,7 +47,7 @@ pub fn open(
 ///
 /// # Errors
 /// The archive cannot be read, or its directory does not exist.
-pub async fn survey(url: &str, cluster: ClusterId) -> Result<Catalog, String> {
+pub async fn survey(url: &str, cluster: ClusterId) -> Result<Catalog, Cause> {
     let contents = ArchiveLocation::open(url)?.of(cluster).survey(None).await?;
     Ok(Catalog::new(contents.listing()))
 }
@@ -55,9 +57,9 @@ pub async fn survey(url: &str, cluster: ClusterId) -> Result<Catalog, String> {
 ///
 /// # Errors
 /// A setting is invalid. The text names it.
-pub fn check_settings(flags: &ArchiveFlags) -> Result<(), String> {
+pub fn check_settings(flags: &ArchiveFlags) -> Result<(), Cause> {
     flags.keys.as_deref().map(PublicKeys::read).transpose()?;
-    match kind(&flags.url)? {
+    match kind(&flags.url).map_err(unfit)? {
         Kind::Bucket(..) => ArchiveLocation::open(&flags.url).map(drop),
         Kind::Directory(_) => Ok(()),
     }
@@ -71,23 +73,23 @@ pub fn check_settings(flags: &ArchiveFlags) -> Result<(), String> {
 pub async fn probe(
     flags: &ArchiveFlags,
     cluster: ClusterId,
-) -> Result<Vec<(ClusterId, Catalog)>, String> {
+) -> Result<Vec<(ClusterId, Catalog)>, Cause> {
     let place = open_for_writing(&flags.url)?;
     place.test_write().await?;
     let mut catalogs = Vec::new();
     for (id, folder) in place.clusters().await? {
         let contents = folder.survey(None).await?;
         if id == cluster && flags.keys.is_none() && contents.is_encrypted() {
-            return Err(uploader::NO_KEYS.to_owned());
+            return Err(unfit(uploader::NO_KEYS));
         }
         catalogs.push((id, Catalog::new(contents.listing())));
     }
     Ok(catalogs)
 }
 
-fn open_for_writing(url: &str) -> Result<ArchiveLocation, String> {
-    if let Kind::Directory(path) = kind(url)? {
-        let refused = |error| format!("cannot make the directory {}: {error}", path.display());
+fn open_for_writing(url: &str) -> Result<ArchiveLocation, Cause> {
+    if let Kind::Directory(path) = kind(url).map_err(unfit)? {
+        let refused = |error| failed("make the directory", path, &error);
         directory::make_folder(path).map_err(refused)?;
     }
     ArchiveLocation::open(url)

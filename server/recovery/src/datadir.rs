@@ -44,14 +44,14 @@ mod steps;
 pub mod volumes;
 
 /// Checks that a directory holds a member of Holdfast. Changes nothing.
-pub fn check_has_member(data_dir: &Path) -> Result<(), String> {
+pub fn check_has_member(data_dir: &Path) -> Result<(), Cause> {
     let (layout, place) = (Layout::of(data_dir), data_dir.display());
     if [&layout.member, &layout.side].iter().any(|folder| has_superblock(folder) == Ok(true)) {
         return Ok(());
     }
     Err(match layout.has_data_of_etcd().map_err(|cause| advised(cause, data_dir))? {
-        true => format!("{place} holds the data of etcd: use etcd's own etcdutl for it"),
-        false => format!("{place} holds no data of a member: check --data-dir"),
+        true => unfit(format!("{place} holds the data of etcd: use etcd's own etcdutl for it")),
+        false => unfit(format!("{place} holds no data of a member: check --data-dir")),
     })
 }
 
@@ -70,11 +70,11 @@ impl DataDir {
     ///
     /// # Errors
     /// The path is no directory, or cannot be read or written.
-    pub fn prepare(path: &Path) -> Result<DataDir, String> {
+    pub fn prepare(path: &Path) -> Result<DataDir, Cause> {
         DataDir::at(path).map_err(|cause| advised(cause, path))
     }
 
-    /// Like [`DataDir::prepare`], but the error includes its kind.
+    /// Like [`DataDir::prepare`], but the error has no advice.
     pub fn at(path: &Path) -> Result<DataDir, Cause> {
         let mut warnings = Vec::new();
         match fs::metadata(path) {
@@ -130,13 +130,8 @@ impl DataDir {
 
     /// Records permanently that the member's files must not be used again. The next open moves them
     /// aside. `disk` must be the disk that the caller has locked.
-    pub fn give_up_files(&self, disk: Arc<FileDisk>) -> Result<(), String> {
-        self.abandon(disk).map_err(|cause| advised(cause, &self.layout.data_dir))
-    }
-
-    /// Like [`DataDir::give_up_files`], but the error includes its kind.
     pub fn abandon(&self, disk: Arc<FileDisk>) -> Result<(), Cause> {
-        within(disk.directory(), |member| lost::decision(member).run())?;
+        disk.directory().within(|member| lost::decision(member).run())?;
         match lost::room::make_room(&(disk as _)) {
             Ok(0) => {}
             Ok(bytes) => warn!(
@@ -160,7 +155,7 @@ impl DataDir {
     /// # Errors
     /// The data is marked as unusable, it is not clear which folder has the valid data, or a system
     /// call fails.
-    pub fn open(&self, options: FileOptions) -> Result<FileDisk, String> {
+    pub fn open(&self, options: FileOptions) -> Result<FileDisk, Cause> {
         Ok(self.open_within(options, Duration::MAX)?.expect("the wait has no end"))
     }
 
@@ -169,14 +164,14 @@ impl DataDir {
         &self,
         options: FileOptions,
         patience: Duration,
-    ) -> Result<Option<FileDisk>, String> {
+    ) -> Result<Option<FileDisk>, Cause> {
         self.acquire(options, patience).map_err(|cause| {
             let log = self.wal_dir.iter().map(|log| format!(" or {}", log.display()));
             advised(cause, Path::new(&(self.place() + &log.collect::<String>())))
         })
     }
 
-    /// Like [`DataDir::open_within`], but the error includes its kind.
+    /// Like [`DataDir::open_within`], but the error has no advice.
     pub fn acquire(
         &self,
         options: FileOptions,
@@ -191,7 +186,7 @@ impl DataDir {
                 Err(Obstacle::Busy(error)) => error,
                 Err(Obstacle::OfLog(why)) => return Err(why),
                 Err(Obstacle::Refused(why)) => {
-                    return Err(why.kind.because(format!("--data-dir {}: {why}", self.place())));
+                    return Err(why.under(format!("--data-dir {}", self.place())));
                 }
             };
             if logged_at.is_none_or(|logged_at: Instant| logged_at.elapsed() >= TELL_AGAIN) {
@@ -328,7 +323,7 @@ impl DataDir {
             );
         }
         let opened = OpenFolder::open(member).map_err(|error| failed("open", member, &error))?;
-        within(&opened, |member| steps::run(&lost::moving(member)?))?;
+        opened.within(|member| steps::run(&lost::moving(member)?))?;
         steps::run(&steps::conversion(member)?)?;
         steps::run(&steps::fence_member(member))?;
         // By now, the data in the side folder is set aside. The removal works on a full disk, too.
@@ -409,18 +404,6 @@ impl From<Cause> for Obstacle {
     fn from(why: Cause) -> Obstacle {
         Obstacle::Refused(why)
     }
-}
-
-/// As [`OpenFolder::within`], for errors with a kind.
-fn within(folder: &OpenFolder, work: impl FnOnce(&Path) -> Result<(), Cause>) -> Result<(), Cause> {
-    let mut kind = FaultKind::Other;
-    let done = folder.within(|path| {
-        work(path).map_err(|cause| {
-            kind = cause.kind;
-            cause.text
-        })
-    });
-    done.map_err(|text| Cause { kind, text })
 }
 
 /// Makes a folder if it is missing, and takes the lock that [`FileDisk`] takes there.

@@ -40,7 +40,7 @@ use holdfast_storage::disk::FileDisk;
 use holdfast_storage::engine::EngineIdentity;
 use tracing::{info, warn};
 
-use crate::datadir::cause::{advised, unfit};
+use crate::datadir::cause::unfit;
 use crate::datadir::etcd_dir::EtcdDir;
 use crate::datadir::layout::{Layout, State};
 use crate::datadir::log::is_marked;
@@ -60,11 +60,6 @@ const ONLY_LEARNERS: &str = "this etcd has the only vote, but its cluster still 
 ///
 /// # Errors
 /// There is data that cannot be imported. The text says what to do.
-pub fn find(config: &Config) -> Result<Option<EtcdDir>, String> {
-    pending(config).map_err(|cause| advised(cause, &config.data_dir))
-}
-
-/// Like [`find`], but the error includes its kind.
 pub fn pending(config: &Config) -> Result<Option<EtcdDir>, Cause> {
     let (layout, wal_dir) = (Layout::of(&config.data_dir), config.wal_dir.as_deref());
     if !is_due(&layout, wal_dir)? {
@@ -82,11 +77,6 @@ pub fn pending(config: &Config) -> Result<Option<EtcdDir>, Cause> {
 ///
 /// # Errors
 /// The data is damaged, the disk fails, or the log adds other members.
-pub fn run(config: &Config, disk: &Arc<FileDisk>, etcd: &EtcdDir) -> Result<(), String> {
-    perform(config, disk, etcd).map_err(|cause| advised(cause, &config.data_dir))
-}
-
-/// Like [`run`], but the error includes its kind.
 pub fn perform(config: &Config, disk: &Arc<FileDisk>, etcd: &EtcdDir) -> Result<(), Cause> {
     let layout = Layout::of(&config.data_dir);
     let (start, place) = (Instant::now(), config.data_dir.display());
@@ -98,6 +88,7 @@ pub fn perform(config: &Config, disk: &Arc<FileDisk>, etcd: &EtcdDir) -> Result<
         // Free the space of the unfinished files. If that fails, the next start removes them.
         let _ = discard_import(&layout);
     }
+    // A start gives no advice for a setting. Its advice for other kinds is about a member's own files.
     let Made { revision, records } = made.map_err(unfit)?;
     prefer_side(&layout, config.wal_dir.as_deref())?;
     etcd.warnings.iter().for_each(|warning| warn!("{warning}"));
@@ -115,7 +106,7 @@ struct Made {
     records: u64,
 }
 
-fn make(config: &Config, disk: &Arc<FileDisk>, etcd: &EtcdDir) -> Result<Made, String> {
+fn make(config: &Config, disk: &Arc<FileDisk>, etcd: &EtcdDir) -> Result<Made, Cause> {
     let identity = identity_of(etcd);
     let (index, term) = etcd.log.last();
     let term = term.max(etcd.log.hard_state().term).max(1);
@@ -138,7 +129,7 @@ fn make(config: &Config, disk: &Arc<FileDisk>, etcd: &EtcdDir) -> Result<Made, S
     let fate = if config.force_new_cluster { MembersAfter::Alone } else { MembersAfter::Same };
     Replay { config, at, fate }.run(etcd, &mut store)?;
     if fate == MembersAfter::Same {
-        refuse_others(config, etcd, &machine::members(&store)).map_err(|cause| cause.text)?;
+        refuse_others(config, etcd, &machine::members(&store))?;
     }
     let is_restore = origin::is_unused(etcd) && !raise::is_bumped(&store);
     if is_restore || fate == MembersAfter::Alone && may_have_other_voters(etcd) {

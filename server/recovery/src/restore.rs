@@ -37,14 +37,14 @@ use holdfast_core::api::response::Member;
 use holdfast_core::entry::HardState;
 use holdfast_core::id::{Position, Revision};
 use holdfast_core::machine::raise;
-use holdfast_core::store::View;
+use holdfast_core::store::{Cause, View};
 use holdfast_member::archive::wall_clock;
 use holdfast_member::restore::{NewState, Progress, end};
 use holdfast_settings::config::{Config, ids};
 use holdfast_storage::disk::FileOptions;
 use holdfast_storage::engine::EngineIdentity;
 
-use crate::datadir::cause::advised;
+use crate::datadir::cause::{advised, unfit};
 use crate::datadir::layout::Layout;
 use crate::datadir::volumes::Volumes;
 use crate::datadir::{DataDir, interrupted};
@@ -124,29 +124,32 @@ pub struct Restored {
 /// # Errors
 /// The directory is not empty, the snapshot is damaged, or the disk fails. The text says what to
 /// do.
-pub fn restore(order: &Order<'_>, progress: &mut Progress<'_>) -> Result<Restored, String> {
+pub fn restore(order: &Order<'_>, progress: &mut Progress<'_>) -> Result<Restored, Cause> {
     let (data_dir, wal_dir) = (&order.config.data_dir, order.config.wal_dir.as_deref());
     let layout = Layout::of(data_dir);
-    let text = |cause| advised(cause, data_dir);
-    interrupted::clear(&layout, wal_dir).map_err(text)?;
-    let taken =
-        |flag, path: &Path| format!("{flag} \"{}\" not empty or could not be read", path.display());
+    let advise = |cause| advised(cause, data_dir);
+    interrupted::clear(&layout, wal_dir).map_err(advise)?;
+    let taken = |flag, path: &Path| {
+        unfit(format!("{flag} \"{}\" not empty or could not be read", path.display()))
+    };
     if !layout.is_free() {
         let why = interrupted::refuse(&layout.member).err().filter(|_| layout.member.is_dir());
-        return Err(
-            taken("data-dir", data_dir) + &why.map_or(String::new(), |why| format!(": {why}"))
-        );
+        let taken = taken("data-dir", data_dir);
+        return Err(match why {
+            Some(why) => why.under(taken),
+            None => taken,
+        });
     }
     // `--wal-dir` may be the data directory itself, which the mark fills.
     let used_log = wal_dir.filter(|path| !is_free(path));
     let directory = DataDir::prepare(data_dir)?.with_log(wal_dir);
-    directory.mark_restore().map_err(text)?;
+    directory.mark_restore().map_err(advise)?;
     if let Some(wal_dir) = used_log {
         return Err(taken("wal-dir", wal_dir));
     }
     let made = make(order, &directory, progress);
     match made {
-        Ok(_) => directory.conclude_restore().map_err(text)?,
+        Ok(_) => directory.conclude_restore().map_err(advise)?,
         // This frees the space. If it fails, too, the caller still gets the first error.
         Err(_) => drop(interrupted::clear(&layout, wal_dir)),
     }
@@ -158,10 +161,11 @@ fn make(
     order: &Order<'_>,
     directory: &DataDir,
     progress: &mut Progress<'_>,
-) -> Result<Restored, String> {
+) -> Result<Restored, Cause> {
     let (config, at) = (order.config, RESTORED_AT);
     let disk = directory.open_within(FileOptions { no_fsync: false }, Duration::ZERO)?;
-    let disk = Arc::new(disk.ok_or_else(|| format!("another process uses {}", directory.place()))?);
+    let disk =
+        Arc::new(disk.ok_or_else(|| unfit(format!("another process uses {}", directory.place())))?);
     let source = &OpenSource::open(order)?;
     let (member, cluster) = ids::of(config);
     let members = ids::initial_members(config);

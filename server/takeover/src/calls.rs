@@ -12,6 +12,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use holdfast_border::invalid;
 use holdfast_border::message::to_etcd;
 use holdfast_core::api::membership::MemberChange;
 use holdfast_core::api::rejection::Rejection;
@@ -21,6 +22,7 @@ use holdfast_core::id::{Index, MemberId, RequestId};
 use holdfast_core::message::{
     ChangeRefused, LeaseAnswer, LeaseAsk, LeaseOutcome, Message, RaftKind, RaftMessage,
 };
+use holdfast_core::store::Cause;
 use holdfast_http::client::whole;
 use holdfast_member::driver::DriverInput;
 use holdfast_net::proto::etcdserverpb as pb;
@@ -61,7 +63,7 @@ pub(super) fn send(takeover: &Rc<Takeover>, link: &Rc<Link>, message: Message) {
             ..
         }) if takeover.failed_snapshots.is_resting() => {}
         Message::Raft(message) => match (to_etcd(&message), promotion(&message)) {
-            (Err(why), _) => takeover.warn(message.to, &why),
+            (Err(why), _) => takeover.warn(message.to, &why.text),
             (Ok(message), None) => link.send(message),
             (Ok(message), Some((RequestId { incarnation, sequence, .. }, learner))) => {
                 ask(takeover, link, sequence, async move |takeover, link| {
@@ -147,7 +149,7 @@ async fn lease(
     takeover: &Takeover,
     link: &Link,
     question: LeaseAsk,
-) -> Result<LeaseOutcome, String> {
+) -> Result<LeaseOutcome, Cause> {
     let id = question.id.0;
     let (path, body) = match question.renew {
         true => ("/leases", pb::LeaseKeepAliveRequest { id }.encode_to_vec()),
@@ -163,10 +165,10 @@ async fn lease(
     }
     let body = success(answer)?;
     if question.renew {
-        let ttl = pb::LeaseKeepAliveResponse::decode(body).map_err(|error| error.to_string())?.ttl;
+        let ttl = pb::LeaseKeepAliveResponse::decode(body).map_err(invalid)?.ttl;
         return Ok(LeaseOutcome::Alive { ttl, granted: ttl, applied: Index(0) });
     }
-    let time = TimeAnswer::decode(body).map_err(|error| error.to_string())?.inner;
+    let time = TimeAnswer::decode(body).map_err(invalid)?.inner;
     // etcd does not report its applied index, and this member reads the lease's keys locally. So it
     // must catch up with the cluster first.
     takeover.current_state().await?;

@@ -9,8 +9,10 @@ use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_border::invalid;
 use holdfast_border::raftpb::MESSAGE_BYTES_MAX;
 use holdfast_core::id::MemberId;
+use holdfast_core::store::{Cause, FaultKind};
 use holdfast_core::takeover::Release;
 use holdfast_http::client::{self as http1, Outgoing, collect, whole};
 use holdfast_net::runtime::address::{address_of, place_of};
@@ -42,40 +44,45 @@ pub fn hex(headers: &HeaderMap, name: &str) -> Option<u64> {
 }
 
 /// Reads etcd's release from its headers. Fails for a release that Holdfast cannot run beside.
-pub(super) fn release(headers: &HeaderMap) -> Result<Release, String> {
+pub(super) fn release(headers: &HeaderMap) -> Result<Release, Cause> {
     match headers.get(RELEASE).and_then(|value| Release::parse(value.to_str().ok()?)) {
         Some(release @ Release(3, 6 | 7, _)) => Ok(release),
-        Some(other) => {
-            Err(format!("the peer runs etcd {other}, and Holdfast works only beside 3.6 and 3.7"))
-        }
-        None => Err("the peer names no release".into()),
+        Some(other) => Err(FaultKind::Setting.because(format!(
+            "the peer runs etcd {other}, and Holdfast works only beside 3.6 and 3.7"
+        ))),
+        None => Err(invalid("the peer names no release")),
     }
+}
+
+pub(super) fn broken(why: impl std::fmt::Display) -> Cause {
+    FaultKind::Connection.because(why)
 }
 
 pub(super) async fn within<T>(
     patience: Duration,
-    work: impl Future<Output = Result<T, String>>,
-) -> Result<T, String> {
-    timeout(patience, work).await.unwrap_or_else(|_| Err(format!("no answer within {patience:?}")))
+    work: impl Future<Output = Result<T, Cause>>,
+) -> Result<T, Cause> {
+    timeout(patience, work)
+        .await
+        .unwrap_or_else(|_| Err(broken(format!("no answer within {patience:?}"))))
 }
 
 /// The next bytes of a body. `None` at its end.
 pub(super) async fn next_piece(
     body: &mut Incoming,
     patience: Duration,
-) -> Result<Option<Bytes>, String> {
-    let frame = within(patience, async {
-        body.frame().await.transpose().map_err(|error| error.to_string())
-    });
+) -> Result<Option<Bytes>, Cause> {
+    let frame = within(patience, async { body.frame().await.transpose().map_err(broken) });
     Ok(frame.await?.map(|frame| frame.into_data().unwrap_or_default()))
 }
 
-pub(super) fn success(answer: Response<Bytes>) -> Result<Bytes, String> {
+pub(super) fn success(answer: Response<Bytes>) -> Result<Bytes, Cause> {
     match (answer.status(), answer.into_body()) {
         (StatusCode::OK | StatusCode::NO_CONTENT, body) => Ok(body),
-        (status, body) => {
-            Err(format!("{status}: {}", body[..body.len().min(200)].trim_ascii().escape_ascii()))
-        }
+        (status, body) => Err(invalid(format!(
+            "{status}: {}",
+            body[..body.len().min(200)].trim_ascii().escape_ascii()
+        ))),
     }
 }
 
@@ -110,7 +117,7 @@ impl Client {
     }
 
     /// Returns the body of a GET request that the peer can answer quickly.
-    pub async fn get(&self, takeover: &Takeover, path: &str) -> Result<Bytes, String> {
+    pub async fn get(&self, takeover: &Takeover, path: &str) -> Result<Bytes, Cause> {
         success(within(SILENCE, self.call(takeover, Method::GET, path, whole(""))).await?)
     }
 
@@ -121,10 +128,10 @@ impl Client {
         method: Method,
         path: &str,
         body: Outgoing,
-    ) -> Result<Response<Bytes>, String> {
+    ) -> Result<Response<Bytes>, Cause> {
         let (answer, connection) = self.open(takeover, method, path, body).await?;
         let (head, body) = answer.into_parts();
-        let body = collect(body, MESSAGE_BYTES_MAX).await?;
+        let body = collect(body, MESSAGE_BYTES_MAX).await.map_err(broken)?;
         if !head.headers.contains_key("connection") {
             self.idle.borrow_mut().push((Instant::now(), connection));
         }
@@ -138,7 +145,7 @@ impl Client {
         method: Method,
         path: &str,
         body: Outgoing,
-    ) -> Result<(Response<Incoming>, Connection), String> {
+    ) -> Result<(Response<Incoming>, Connection), Cause> {
         self.idle
             .borrow_mut()
             .retain(|(since, one)| since.elapsed() < REUSE && !one.http.is_closed());
@@ -159,25 +166,26 @@ impl Client {
             .header(PEER_URLS, takeover.config.peer_urls.join(","))
             .header(HOLDFAST, "1")
             .body(body);
-        let mut request = request.map_err(|error| error.to_string())?;
+        let mut request = request.map_err(|error| FaultKind::Setting.because(error))?;
         if self.omits_cluster.get() {
             request.headers_mut().remove(CLUSTER_ID);
         }
-        connection.http.ready().await.map_err(|error| error.to_string())?;
+        connection.http.ready().await.map_err(broken)?;
         let answer = connection.http.send(request).await;
-        Ok((answer.map_err(|error| error.to_string())?, connection))
+        Ok((answer.map_err(broken)?, connection))
     }
 
-    async fn connect(&self, takeover: &Takeover) -> Result<Connection, String> {
+    async fn connect(&self, takeover: &Takeover) -> Result<Connection, Cause> {
         let urls = [&self.listed.borrow()[..], &self.told.borrow()[..]].concat();
         let place = self.failures.get();
-        let url = urls.get(place % urls.len().max(1)).ok_or("it has no peer URL")?;
-        let peers = takeover.peers.upgrade().ok_or("this member stops")?;
+        let url =
+            urls.get(place % urls.len().max(1)).ok_or_else(|| broken("it has no peer URL"))?;
+        let peers = takeover.peers.upgrade().ok_or_else(|| broken("this member stops"))?;
         let stream = peers.connect(&takeover.runtime, self.peer, &place_of(url)).await;
-        let stream = stream.ok_or_else(|| format!("no connection to {url}"))?;
+        let stream = stream.ok_or_else(|| broken(format!("no connection to {url}")))?;
 
         let http = http1::Client::open(Box::new(stream), JoinSet::spawn_local).await;
-        let http = http.map_err(|error| error.to_string())?;
+        let http = http.map_err(broken)?;
         let host = if file_of(address_of(url)).is_some() { "localhost" } else { address_of(url) };
         Ok(Connection { http, host: host.to_owned() })
     }

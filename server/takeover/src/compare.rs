@@ -30,6 +30,7 @@ use holdfast_border::report::Report;
 use holdfast_core::api::response::Member;
 use holdfast_core::id::Revision;
 use holdfast_core::machine;
+use holdfast_core::store::{Cause, FaultKind};
 use holdfast_storage::disk::sync_name;
 use holdfast_storage::snapshot::Snapshot;
 use tokio::time::{Instant, sleep};
@@ -38,6 +39,7 @@ use tracing::{error, info};
 use super::Takeover;
 use super::calls::LINEARIZABLE;
 use super::link::Link;
+use crate::client::broken;
 use source::Sources;
 
 const DIFFERENCE: &str = "differs-from-etcd";
@@ -91,9 +93,11 @@ pub(super) async fn run(takeover: Rc<Takeover>) {
                 takeover.report(|report| report.is_outdated = progress.failures >= FAILURES_MAX);
                 outcome
             }
-            None => Err("no voter of etcd is connected".to_owned()),
+            None => Err(broken("no voter of etcd is connected")),
         };
-        takeover.report(|report| report.obstacle = outcome.err().unwrap_or_default());
+        takeover.report(|report| {
+            report.obstacle = outcome.err().map_or_else(String::new, String::from)
+        });
         sleep(if is_first {
             PAUSE_MIN
         } else {
@@ -141,6 +145,11 @@ impl Takeover {
     }
 }
 
+/// The error for a comparison that must wait, although nothing has failed.
+fn postponed(why: impl std::fmt::Display) -> Cause {
+    FaultKind::Other.because(why)
+}
+
 struct Pair<'a> {
     takeover: &'a Takeover,
     link: &'a Link,
@@ -148,7 +157,7 @@ struct Pair<'a> {
 }
 
 impl Pair<'_> {
-    async fn compare(&self, progress: &mut Progress) -> Result<(), String> {
+    async fn compare(&self, progress: &mut Progress) -> Result<(), Cause> {
         let is_small = machine::stored_bytes(&self.takeover.current_state().await?) <= SMALL_BYTES;
         let of_hashes = if !self.rest_left().is_zero() {
             self.skip_hash(progress.has_hash_failed)
@@ -169,20 +178,22 @@ impl Pair<'_> {
     }
 
     /// Skips a hash that would come too soon after the last one. Returns an error if that one failed.
-    fn skip_hash(&self, has_failed: bool) -> Result<(), String> {
+    fn skip_hash(&self, has_failed: bool) -> Result<(), Cause> {
         let (name, seconds) = (&self.etcd.name, self.rest_left().as_secs() + 1);
         match has_failed {
-            true => Err(format!("the next hash of {name:?} is due in {seconds} s: wait for it")),
+            true => Err(postponed(format!(
+                "the next hash of {name:?} is due in {seconds} s: wait for it"
+            ))),
             false => Ok(()),
         }
     }
 
     /// Returns this member's state, after waiting until the etcd has applied at least as much.
-    async fn state_behind_etcd(&self) -> Result<Snapshot, String> {
+    async fn state_behind_etcd(&self) -> Result<Snapshot, Cause> {
         let state = self.takeover.state();
         let read = self.link.client.get(self.takeover, LINEARIZABLE).await;
         read.map(|_| state)
-            .map_err(|why| format!("member {:?} does not answer: {why}", self.etcd.name))
+            .map_err(|why| why.under(format!("member {:?} does not answer", self.etcd.name)))
     }
 
     /// Reports that all keys were equal to etcd's, at `revision` or later.

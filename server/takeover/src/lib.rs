@@ -49,6 +49,7 @@ use holdfast_core::machine;
 use holdfast_core::message::{Message, Transfer};
 use holdfast_core::mvcc::hash::KvHash;
 use holdfast_core::node::input::Input;
+use holdfast_core::store::Cause;
 use holdfast_core::takeover::{Mixed, Release};
 use holdfast_http::client::whole;
 use holdfast_http::takeover::{EtcdProtocol, EtcdVisit};
@@ -221,7 +222,7 @@ impl Takeover {
             Ok(message) => {
                 self.tell(DriverInput::Message { from, message: Message::Raft(message) })
             }
-            Err(why) => self.warn(from, &why),
+            Err(why) => self.warn(from, &why.text),
         }
     }
 
@@ -251,10 +252,12 @@ impl Takeover {
     }
 
     /// A state with everything that was committed before the call.
-    async fn current_state(&self) -> Result<Snapshot, String> {
+    async fn current_state(&self) -> Result<Snapshot, Cause> {
         match self.query(Credential::System, Query::MemberList { linearizable: true }).await {
             Ok(_) => Ok(self.state()),
-            Err(why) => Err(format!("this member has not caught up with the leader ({why})")),
+            Err(why) => Err(client::broken(format!(
+                "this member has not caught up with the leader ({why})"
+            ))),
         }
     }
 
@@ -322,7 +325,7 @@ impl EtcdProtocol for Takeover {
             for _ in urls {
                 match client.call(self, http::Method::GET, path, whole("")).await {
                     Ok(answer) => return Ok(client::success(answer).ok()),
-                    Err(why) => failure = why,
+                    Err(why) => failure = why.text,
                 }
                 client.move_on();
             }

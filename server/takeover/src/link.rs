@@ -25,6 +25,7 @@ use holdfast_border::steps::Program;
 use holdfast_border::stream::{Kind, Reader};
 use holdfast_core::api::membership::PeerRefusal;
 use holdfast_core::id::MemberId;
+use holdfast_core::store::Cause;
 use holdfast_core::takeover::Release;
 use holdfast_http::client::whole;
 use holdfast_member::driver::DriverInput;
@@ -183,11 +184,11 @@ impl Link {
                         if let Err(why) =
                             self.read(&takeover, kind, release, answer.into_body()).await
                         {
-                            takeover.warn(peer, &why);
+                            takeover.warn(peer, &why.text);
                         }
                         self.set_connected(&takeover, kind, false);
                     }
-                    (StatusCode::OK, Err(why)) => takeover.warn(peer, &why),
+                    (StatusCode::OK, Err(why)) => takeover.warn(peer, &why.text),
                     (StatusCode::PRECONDITION_FAILED, _) => {
                         if kind == Kind::Messages {
                             self.client.move_on();
@@ -208,7 +209,7 @@ impl Link {
         kind: Kind,
         release: Release,
         mut body: Incoming,
-    ) -> Result<(), String> {
+    ) -> Result<(), Cause> {
         let mut reader = Reader::new(kind, self.client.peer.0, takeover.own().0);
         while let Ok(Some(bytes)) = client::next_piece(&mut body, SILENCE).await {
             reader.push(&bytes);

@@ -25,12 +25,12 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
 use futures_util::stream::{iter, poll_fn};
-use holdfast_border::raftpb;
 use holdfast_border::stream::{Kind, Reader};
+use holdfast_border::{invalid, raftpb};
 use holdfast_core::id::MemberId;
 use holdfast_core::message::{Message, Transfer};
 use holdfast_core::mvcc::Budget;
-use holdfast_core::store::View;
+use holdfast_core::store::{Cause, FaultKind, SystemError, View};
 use holdfast_core::takeover::Release;
 use holdfast_etcdfile::ReadAt;
 use holdfast_http::client::streamed;
@@ -119,15 +119,15 @@ pub(super) async fn send(takeover: Rc<Takeover>, shipment: Shipment) {
 }
 
 /// Produces the body of the snapshot request. Stops early if the receiver of `pieces` is dropped.
-fn make(shipment: Shipment, pieces: &mpsc::Sender<io::Result<Bytes>>) -> Result<(), String> {
-    let ((message, mut making), mut out) = (shipment.begin().map_err(text)?, BytesMut::new());
+fn make(shipment: Shipment, pieces: &mpsc::Sender<io::Result<Bytes>>) -> Result<(), Cause> {
+    let ((message, mut making), mut out) = (shipment.begin().map_err(unreadable)?, BytesMut::new());
     Kind::Messages.write(&message, &mut out);
     while !pieces.is_closed() {
-        match making.next(&mut Budget::new(4096, 1 << 20)).map_err(text)? {
+        match making.next(&mut Budget::new(4096, 1 << 20)).map_err(unreadable)? {
             Some(checksum) if checksum.is_last => break,
             Some(piece) => {
                 out.extend_from_slice(&piece.blob);
-                pieces.blocking_send(Ok(out.split().freeze())).map_err(text)?;
+                pieces.blocking_send(Ok(out.split().freeze())).map_err(client::broken)?;
             }
             None => {}
         }
@@ -141,10 +141,10 @@ pub(super) async fn receive(
     from: MemberId,
     release: Release,
     body: Incoming,
-) -> Result<(), String> {
+) -> Result<(), Cause> {
     if takeover.receiving.borrow().is_some() {
         sleep(Duration::from_secs(1)).await;
-        return Err("another snapshot is being imported".into());
+        return Err(FaultKind::Other.because("another snapshot is being imported"));
     }
     let ((sender, answers), takeover) = (mpsc::channel(64), takeover.clone());
     takeover.receiving.replace(Some(sender));
@@ -158,11 +158,11 @@ pub(super) async fn receive(
         };
         match &done {
             Ok(()) => info!(took = ?began.elapsed(), "imported and installed database snapshot"),
-            Err(error) => warn!(
-                error,
-                folder = %takeover.data_dir.path().join(super::SCRATCH).display(),
-                "a snapshot of etcd was not installed, and etcd will send another; if the disk is full, free twice the database's size"
-            ),
+            Err(error) => {
+                warn!(error = error.text, folder = %takeover.data_dir.path().join(super::SCRATCH).display(),
+                    "a snapshot of etcd was not installed, and etcd will send another; if the disk is full, free twice the database's size"
+                )
+            }
         }
         drop(takeover.apart(|_| fs::remove_dir_all(folder)).await);
         takeover.receiving.take();
@@ -170,7 +170,7 @@ pub(super) async fn receive(
         done
     });
     _ = download_ended.await;
-    within(RECEIVING, async { task.await.map_err(text)? }).await
+    within(RECEIVING, async { task.await.map_err(|error| FaultKind::Other.because(error))? }).await
 }
 
 /// Downloads and imports a snapshot. Drops `downloading` when the body has ended.
@@ -179,17 +179,20 @@ async fn import(
     release: Release,
     mut body: Incoming,
     downloading: oneshot::Sender<()>,
-) -> Result<Imported, String> {
+) -> Result<Imported, Cause> {
     let mut reader = Reader::new(Kind::Messages, 0, 0);
     let message = loop {
         match reader.pop()? {
             Some(message) => break message,
-            None => reader
-                .push(&next_piece(&mut body, PATIENCE).await?.ok_or("its message is incomplete")?),
+            None => reader.push(
+                &next_piece(&mut body, PATIENCE)
+                    .await?
+                    .ok_or_else(|| invalid("its message is incomplete"))?,
+            ),
         }
     };
     if (message.kind, message.to) != (raftpb::SNAPSHOT, takeover.own().0) {
-        return Err("its message is no snapshot for this member".into());
+        return Err(invalid("its message is no snapshot for this member"));
     }
     let folder = takeover.scratch_folder();
     let file = download(takeover, &folder, reader.into_rest().into(), body).await?;
@@ -197,21 +200,14 @@ async fn import(
     let owner = EngineIdentity { cluster: takeover.config.boot.cluster, member: takeover.own() };
     let imported = takeover.apart(move |is_wanted| {
         // A crash loses nothing here, because etcd sends the snapshot again.
-        let disk =
-            Arc::new(FileDisk::open_with(&folder, FileOptions { no_fsync: true }).map_err(text)?);
-        let (cache, seed) = (Arc::new(ValueCache::new(8 << 20)), identity::random().map_err(text)?);
+        let disk = Arc::new(FileDisk::open_with(&folder, FileOptions { no_fsync: true })?);
+        let (cache, seed) = (Arc::new(ValueCache::new(8 << 20)), random()?);
         let store = Import::new(
             disk.clone(),
             owner,
             EngineOptions { cache, seed, ..EngineOptions::default() },
         );
-        Imported::new(
-            &message,
-            release,
-            &WhileWanted { file, is_wanted },
-            store.map_err(text)?,
-            disk,
-        )
+        Imported::new(&message, release, &WhileWanted { file, is_wanted }, store?, disk)
     });
     imported.await
 }
@@ -222,9 +218,9 @@ async fn download(
     folder: &Path,
     mut bytes: Vec<u8>,
     mut body: Incoming,
-) -> Result<File, String> {
-    DirBuilder::new().mode(0o700).create(folder).map_err(text)?;
-    let mut file = tempfile::tempfile_in(folder).map_err(text)?;
+) -> Result<File, Cause> {
+    DirBuilder::new().mode(0o700).create(folder)?;
+    let mut file = tempfile::tempfile_in(folder)?;
     loop {
         let piece = next_piece(&mut body, PATIENCE).await?;
         bytes.extend_from_slice(piece.as_deref().unwrap_or_default());
@@ -234,7 +230,7 @@ async fn download(
             // log on this disk.
             let write =
                 move || file.write_all(&full).and_then(|()| file.sync_data()).map(|()| file);
-            file = takeover.runtime.compute(write).await.map_err(text)?;
+            file = takeover.runtime.compute(write).await?;
         }
         if piece.is_none() {
             return Ok(file);
@@ -248,8 +244,8 @@ async fn install(
     from: MemberId,
     imported: Arc<Imported>,
     mut answers: mpsc::Receiver<Transfer>,
-) -> Result<(), String> {
-    let number = identity::random().map_err(text)?;
+) -> Result<(), Cause> {
+    let number = random()?;
     let tell = |transfer| {
         takeover.tell(DriverInput::Message { from, message: Message::Transfer(transfer) })
     };
@@ -276,7 +272,11 @@ async fn install(
                 sent = None;
                 tell(imported.offer(number));
             }
-            _ => return Err("this member could not copy the imported files".into()),
+            _ => {
+                return Err(
+                    FaultKind::Other.because("this member could not copy the imported files")
+                );
+            }
         }
     }
     // Raft discards a snapshot from a deposed leader, so this wait needs a timeout.
@@ -305,6 +305,10 @@ impl ReadAt for WhileWanted<'_> {
     }
 }
 
-fn text(error: impl ToString) -> String {
-    error.to_string()
+fn random() -> Result<u64, Cause> {
+    identity::random().map_err(|error| FaultKind::System(SystemError::of(&error)).because(error))
+}
+
+fn unreadable(error: impl std::fmt::Display) -> Cause {
+    FaultKind::Unreadable(None).because(error)
 }

@@ -32,6 +32,7 @@ use holdfast_core::api::status::Role;
 use holdfast_core::fencing::marker::History;
 use holdfast_core::id::{LeaseId, MemberId};
 use holdfast_core::machine;
+use holdfast_core::store::Cause;
 use holdfast_core::takeover::{self, Mixed};
 use holdfast_http::body::Body;
 use holdfast_http::client::collect;
@@ -46,7 +47,7 @@ use tokio::time::sleep;
 
 use super::calls::{LINEARIZABLE, TimeAnswer, TimeQuestion};
 use super::client::{
-    self, CLUSTER_ID, FROM, HOLDFAST, PEER_URLS, RELEASE, SILENCE, TO, hex, within,
+    self, CLUSTER_ID, FROM, HOLDFAST, PEER_URLS, RELEASE, SILENCE, TO, broken, hex, within,
 };
 use super::link::Link;
 use super::{Takeover, snapshots};
@@ -146,7 +147,7 @@ impl<'a> Visit<'a> {
 
     async fn page(&self, request: Request<Incoming>, members: impl Fn() -> String) -> Page {
         let ((head, body), takeover) = (request.into_parts(), &self.takeover);
-        let small = async |body| within(SILENCE, collect(body, 64 << 10)).await.map_err(bad);
+        let small = async |body| read(body, 64 << 10, SILENCE).await.map_err(bad);
         let text = match (head.method.as_str(), head.uri.path()) {
             (method, path) if path.starts_with("/raft") => {
                 return self.raft(method, path, &head.headers, body).await;
@@ -187,7 +188,7 @@ impl<'a> Visit<'a> {
         let takeover = &self.takeover;
         check_cluster(takeover, headers)?;
         let from = MemberId(hex(headers, FROM).ok_or_else(|| bad("invalid from"))?);
-        let release = client::release(headers).inspect_err(|why| takeover.warn(from, why));
+        let release = client::release(headers).inspect_err(|why| takeover.warn(from, &why.text));
         let release = release
             .map_err(|_| (StatusCode::PRECONDITION_FAILED, "incompatible version".into()))?;
         let link = sender(takeover, from, headers)?;
@@ -203,7 +204,7 @@ impl<'a> Visit<'a> {
                 return Err((StatusCode::PRECONDITION_FAILED, "to field mismatch".into()));
             }
             ("POST", "/raft", _) => {
-                let bytes = within(SILENCE * 6, collect(body, MESSAGE_BYTES_MAX)).await;
+                let bytes = read(body, MESSAGE_BYTES_MAX, SILENCE * 6).await;
                 takeover.receive(bytes.and_then(raftpb::Message::read).map_err(bad)?, release);
             }
             ("POST", "/raft/snapshot", _) => {
@@ -341,6 +342,10 @@ async fn promote(takeover: &Takeover, id: &str, headers: &HeaderMap) -> Result<(
         Rejection::LearnerNotReady => (StatusCode::PRECONDITION_FAILED, why.to_string()),
         _ => unavailable(why),
     })
+}
+
+async fn read(body: Incoming, bytes_max: usize, patience: Duration) -> Result<Bytes, Cause> {
+    within(patience, async { collect(body, bytes_max).await.map_err(broken) }).await
 }
 
 fn bad(why: impl ToString) -> Refusal {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_archive::catalog::Catalog;
 use holdfast_core::id::ClusterId;
-use holdfast_core::store::{Fault, FaultKind};
+use holdfast_core::store::{Cause, Fault, FaultKind};
 use holdfast_host::start::control::{Control, Failure};
 use holdfast_host::start::machine::{Directory, Machine};
 use holdfast_host::start::serving::serve_until_stopped;
@@ -68,16 +68,16 @@ impl<H: SimHost> Machine for SimMachine<H> {
         Ok(MemberTls { clients: open(Side::Clients), peers: open(Side::Peers) })
     }
 
-    async fn list_archive(self, _: &ArchiveFlags, cluster: ClusterId) -> Result<Catalog, String> {
-        self.0.list_archive(cluster)
+    async fn list_archive(self, _: &ArchiveFlags, cluster: ClusterId) -> Result<Catalog, Cause> {
+        self.0.list_archive(cluster).map_err(|why| FaultKind::Other.because(why))
     }
 
     async fn probe_archive(
         self,
         _: &ArchiveFlags,
         cluster: ClusterId,
-    ) -> Result<Vec<(ClusterId, Catalog)>, String> {
-        self.0.probe_archive(cluster)
+    ) -> Result<Vec<(ClusterId, Catalog)>, Cause> {
+        self.0.probe_archive(cluster).map_err(|why| FaultKind::Other.because(why))
     }
 
     async fn serve(

@@ -26,7 +26,7 @@ use holdfast_archive::time::Time;
 use holdfast_core::api::status::Role;
 use holdfast_core::entry::command::Command;
 use holdfast_core::id::Index;
-use holdfast_core::store::View;
+use holdfast_core::store::{Cause, FaultKind, View};
 use holdfast_core::support::rng::Rng;
 use holdfast_member::archive::{Archive, ArchiveConfig};
 use holdfast_storage::snapshot::Snapshot;
@@ -257,9 +257,12 @@ fn catalog(objects: &Objects) -> Catalog {
     Catalog::new(Listing { objects, ..Listing::default() })
 }
 
-fn log_object(objects: &Objects, log: &Object) -> Result<LogObject, String> {
+fn log_object(objects: &Objects, log: &Object) -> Result<LogObject, Cause> {
     let log_object = LogObject::decode(&objects[&log.name.to_string()].1)?;
-    log_object.is(&log.name).then_some(log_object).ok_or("it has another name".to_owned())
+    log_object
+        .is(&log.name)
+        .then_some(log_object)
+        .ok_or_else(|| FaultKind::DamagedSource.because("it has another name"))
 }
 
 type Objects = BTreeMap<String, (Object, Bytes)>;

@@ -20,6 +20,7 @@ use std::ops::Range;
 
 use holdfast_core::fencing::marker::Marker;
 use holdfast_core::id::{Index, Revision};
+use holdfast_core::store::{Cause, FaultKind};
 
 use crate::inventory::dates::FAR_MS;
 use crate::inventory::{Inventory, Object, Plan, Retention, Target};
@@ -113,11 +114,12 @@ impl Catalog {
     ///
     /// # Errors
     /// The archive cannot restore the moment. The text says why.
-    pub fn plan(&self, target: Target, timeline: Option<Timeline>) -> Result<Plan, String> {
+    pub fn plan(&self, target: Target, timeline: Option<Timeline>) -> Result<Plan, Cause> {
         if let Some(timeline) = timeline {
             let inventory = self.inventories.get(&timeline);
-            let inventory =
-                inventory.ok_or_else(|| format!("there is no timeline {}", timeline.0))?;
+            let inventory = inventory.ok_or_else(|| {
+                FaultKind::Setting.because(format!("there is no timeline {}", timeline.0))
+            })?;
             return inventory.plan(target);
         }
         let Some((_, newest)) = self.newest() else { return Inventory::default().plan(target) };
@@ -311,9 +313,9 @@ mod tests {
         assert!(time(199).is_err() && time(1000).is_err(), "the clusters may have gone on");
         assert_eq!(timeline(Target::Newest), Ok(2));
         let early = time(9).expect_err("nothing was written yet");
-        assert!(early.contains("begins later, with revision 500"), "{early}");
+        assert!(early.text.contains("begins later, with revision 500"), "{early}");
         let late = revision(901).expect_err("no timeline has it");
-        assert!(late.contains("ends with revision 700"), "{late}");
+        assert!(late.text.contains("ends with revision 700"), "{late}");
         assert_eq!((catalog.bytes(), catalog.newest_revision()), (400, Revision(900)));
     }
 

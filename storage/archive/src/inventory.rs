@@ -20,6 +20,7 @@
 use std::collections::BinaryHeap;
 
 use holdfast_core::id::{Index, Position, Revision};
+use holdfast_core::store::{Cause, FaultKind};
 
 use crate::name::{Content, Moment, Name};
 use crate::time::Time;
@@ -302,7 +303,7 @@ impl Inventory {
     ///
     /// # Errors
     /// The timeline cannot restore the moment. The text says why.
-    pub fn plan(&self, target: Target) -> Result<Plan, String> {
+    pub fn plan(&self, target: Target) -> Result<Plan, Cause> {
         let wanted = match target {
             Target::Time(time) => return Dates::of(self).plan(time),
             Target::Revision(revision) => Some(revision),
@@ -316,9 +317,12 @@ impl Inventory {
         let earlier = earlier.filter(|base| self.leads_to(base, target));
         let Some(base) = earlier.or(self.bases.iter().rev().find(is_early_enough)) else {
             let Some(first) = self.bases.first() else {
-                return Err("there is no snapshot in it yet".to_owned());
+                return Err(refused("there is no snapshot in it yet"));
             };
-            return Err(format!("its history begins later, with {}", describe(&first.name.end())));
+            return Err(refused(format!(
+                "its history begins later, with {}",
+                describe(&first.name.end())
+            )));
         };
         if reaches(&base.name.end(), target) {
             return Ok(Plan { base: *base, logs: Vec::new() });
@@ -331,10 +335,10 @@ impl Inventory {
             None if target == Target::Newest => {
                 if let Some(later) = self.first_after_gap(&end) {
                     let (last, later) = (describe(&end), describe(&later.name.end()));
-                    return Err(format!(
+                    return Err(refused(format!(
                         "the log has a gap between {last} and {later}; the last state before it is {}",
                         self.flag_for(&end)
-                    ));
+                    )));
                 }
             }
             None if logs.last().is_some_and(|last| self.may_hide_revisions(&last.name.end())) => {}
@@ -342,10 +346,10 @@ impl Inventory {
                 let later = self.bases.iter().find(|base| !is_before(&base.name.end(), target));
                 let later = later.or(self.first_after_gap(&end));
                 let Some(later) = later else {
-                    return Err(format!("it ends with {}", describe(&end)));
+                    return Err(refused(format!("it ends with {}", describe(&end))));
                 };
                 let (end, later) = (describe(&end), describe(&later.name.end()));
-                return Err(format!("it has a gap between {end} and {later}"));
+                return Err(refused(format!("it has a gap between {end} and {later}")));
             }
         }
         Ok(Plan { base: *base, logs })
@@ -415,6 +419,11 @@ fn reaches(moment: &Moment, target: Target) -> bool {
     }
 }
 
+/// The error for a target that the archive cannot restore.
+fn refused(why: impl std::fmt::Display) -> Cause {
+    FaultKind::Setting.because(why)
+}
+
 /// The moment as messages show it.
 fn describe(moment: &Moment) -> String {
     format!("revision {} at {}", moment.revision.0, moment.time)
@@ -459,12 +468,14 @@ mod tests {
         assert_eq!(plan(Target::Revision(Revision(1000))), Ok((100, vec![])));
         assert_eq!(plan(Target::Newest), Ok((900, vec![1500])));
         assert_eq!(plan(Target::Time(Time(1_500_000))), Ok((900, vec![1500])));
-        assert!(plan(Target::Time(Time(1_600_000))).is_err_and(|why| why.contains("only up to")));
+        assert!(
+            plan(Target::Time(Time(1_600_000))).is_err_and(|why| why.text.contains("only up to"))
+        );
         assert_eq!(plan(Target::Time(Time(700_500))), Ok((100, vec![800])));
         let early = plan(Target::Revision(Revision(999)));
-        assert!(early.is_err_and(|why| why.contains("begins later, with revision 1000")));
+        assert!(early.is_err_and(|why| why.text.contains("begins later, with revision 1000")));
         let late = plan(Target::Revision(Revision(15_001)));
-        assert!(late.is_err_and(|why| why.contains("ends with revision 15000")));
+        assert!(late.is_err_and(|why| why.text.contains("ends with revision 15000")));
     }
 
     #[test]
@@ -474,7 +485,10 @@ mod tests {
         let before = inventory.plan(Target::Time(Time(200_000))).expect("the gap begins behind it");
         assert_eq!(names(&before), (100, vec![200]));
         let lost = inventory.plan(Target::Time(Time(250_000))).expect_err("it is in the gap");
-        assert!(lost.contains("between revision 2000") && lost.contains("revision 3000"), "{lost}");
+        assert!(
+            lost.text.contains("between revision 2000") && lost.text.contains("revision 3000"),
+            "{lost}"
+        );
         let stretches = inventory.stretches();
         let ends: Vec<_> =
             stretches.iter().map(|one| (one.first.at.index.0, one.last.at.index.0)).collect();
@@ -496,7 +510,7 @@ mod tests {
         let hidden = inventory.plan(Target::Revision(Revision(2_001)));
         assert_eq!(hidden.as_ref().map(names), Ok((200, vec![300])), "the last piece may have it");
         let why = inventory.plan(Target::Time(Time(400_000))).expect_err("it ends earlier");
-        assert!(why.ends_with(&format!("--to-revision 2000{HIDDEN}")), "{why}");
+        assert!(why.text.ends_with(&format!("--to-revision 2000{HIDDEN}")), "{why}");
         assert_eq!(ends(&Inventory::new([late, base(200, 1)])), [2_000], "it ends after its start");
     }
 

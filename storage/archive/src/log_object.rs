@@ -6,6 +6,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_core::entry::{Entry, EntryKind, codec};
 use holdfast_core::id::{ClusterId, Index, Position, Term};
+use holdfast_core::store::{Cause, FaultKind};
 use sha2::{Digest, Sha256};
 
 use crate::name::{Content, Name};
@@ -145,14 +146,17 @@ impl LogObject {
     ///
     /// # Errors
     /// It is torn, damaged, or of another version. The text says which.
-    pub fn decode(bytes: &Bytes) -> Result<LogObject, String> {
-        let damaged = |why: &str| Err(format!("it is damaged: {why}"));
+    pub fn decode(bytes: &Bytes) -> Result<LogObject, Cause> {
+        let damaged = |why: &str| Err(FaultKind::DamagedSource.because(why).under("it is damaged"));
         if bytes.len() < HEAD + SUM || !bytes.starts_with(MAGIC) {
             return damaged("it does not begin as a piece of a log");
         }
         let format = u32::from_le_bytes(array(bytes, 8));
         if !(1..=FORMAT).contains(&format) {
-            return Err(format!("its format is {format}, and this program reads 1 to {FORMAT}"));
+            let kind =
+                if format > FORMAT { FaultKind::NewerFormat } else { FaultKind::DamagedSource };
+            return Err(kind
+                .because(format!("its format is {format}, and this program reads 1 to {FORMAT}")));
         }
         let head = if format == 1 { HEAD } else { HEAD + LINK };
         let end = bytes.len() - SUM;

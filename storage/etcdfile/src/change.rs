@@ -10,6 +10,7 @@
 
 use prost::Message;
 
+use crate::error::Error;
 use crate::state::{Member, flag, object};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,8 +39,8 @@ impl MemberChange {
     ///
     /// # Errors
     /// The data is not a change that etcd writes.
-    pub fn decode(data: &[u8]) -> Result<Self, String> {
-        let change = ConfChange::decode(data).map_err(|cause| cause.to_string())?;
+    pub fn decode(data: &[u8]) -> Result<Self, Error> {
+        let change = ConfChange::decode(data)?;
         let id = change.member;
         let member = || Member::read(id, &change.context);
         Ok(match change.kind {
@@ -47,7 +48,11 @@ impl MemberChange {
             0 | 3 => Self::Add(member()?),
             1 => Self::Remove(id),
             2 => Self::Update(id, member()?.peer_urls),
-            other => return Err(format!("a change of members has the unknown type {other}")),
+            other => {
+                return Err(Error::malformed(format!(
+                    "a change of members has the unknown type {other}"
+                )));
+            }
         })
     }
 }

@@ -22,6 +22,8 @@ pub enum Error {
         offset: u64,
         why: String,
     },
+    /// Bytes break a rule of their format. The caller knows their place.
+    Malformed(String),
     /// A file of the log cannot be read.
     Unreadable { file: String, cause: io::Error },
     /// The checksum at the end of a snapshot does not match the content.
@@ -34,12 +36,16 @@ pub enum Error {
 }
 
 impl Error {
-    pub(crate) fn row(bucket: &'static str, key: &[u8], why: impl Into<String>) -> Self {
-        Self::Row { bucket, key: key.escape_ascii().to_string(), why: why.into() }
+    pub(crate) fn row(bucket: &'static str, key: &[u8], why: impl ToString) -> Self {
+        Self::Row { bucket, key: key.escape_ascii().to_string(), why: why.to_string() }
     }
 
-    pub(crate) fn log(file: impl ToString, offset: u64, why: impl Into<String>) -> Self {
-        Self::Log { file: file.to_string(), offset, why: why.into() }
+    pub(crate) fn log(file: impl ToString, offset: u64, why: impl ToString) -> Self {
+        Self::Log { file: file.to_string(), offset, why: why.to_string() }
+    }
+
+    pub(crate) fn malformed(why: impl ToString) -> Self {
+        Self::Malformed(why.to_string())
     }
 
     pub(crate) fn unreadable(file: impl ToString, cause: io::Error) -> Self {
@@ -56,6 +62,7 @@ impl fmt::Display for Error {
                 write!(f, "row {key} of bucket `{bucket}` is damaged: {why}")
             }
             Self::Log { file, offset, why } => write!(f, "{file}, byte {offset}: {why}"),
+            Self::Malformed(why) => f.write_str(why),
             Self::Unreadable { file, cause } => write!(f, "cannot read {file}: {cause}"),
             Self::Sum { stored, found } => {
                 write!(
@@ -80,6 +87,12 @@ impl error::Error for Error {
 impl From<holdfast_bolt::Error> for Error {
     fn from(cause: holdfast_bolt::Error) -> Self {
         Self::File(cause)
+    }
+}
+
+impl From<prost::DecodeError> for Error {
+    fn from(cause: prost::DecodeError) -> Self {
+        Self::malformed(cause)
     }
 }
 

@@ -125,7 +125,7 @@ impl State {
         Ok(state.consistent_index)
     }
 
-    fn read_meta(&mut self, key: &[u8], value: &[u8]) -> Result<(), String> {
+    fn read_meta(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
         match key {
             b"consistent_index" => self.consistent_index = number(value)?,
             b"term" => self.term = number(value)?,
@@ -139,7 +139,7 @@ impl State {
         Ok(())
     }
 
-    fn read_cluster(&mut self, key: &[u8], value: &[u8]) -> Result<(), String> {
+    fn read_cluster(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
         match key {
             b"clusterVersion" => self.cluster_version = Some(text(value)?),
             b"downgrade" => self.downgrade = Some(Downgrade::read(value)?),
@@ -148,7 +148,7 @@ impl State {
         Ok(())
     }
 
-    fn read_auth(&mut self, key: &[u8], value: &[u8]) -> Result<(), String> {
+    fn read_auth(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
         match key {
             b"authEnabled" => self.auth_enabled = value == [1],
             b"authRevision" => self.auth_revision = number(value)?,
@@ -218,7 +218,7 @@ impl State {
 }
 
 impl ConfState {
-    fn read(value: &[u8]) -> Result<Self, String> {
+    fn read(value: &[u8]) -> Result<Self, Error> {
         let fields = object(value)?;
         Ok(Self {
             voters: ids(&fields, "voters")?,
@@ -247,7 +247,7 @@ impl ConfState {
 }
 
 impl Downgrade {
-    fn read(value: &[u8]) -> Result<Self, String> {
+    fn read(value: &[u8]) -> Result<Self, Error> {
         let fields = object(value)?;
         let target_version = string(&fields, "target-version")?;
         Ok(Self { target_version, enabled: flag(&fields, "enabled")? })
@@ -255,7 +255,7 @@ impl Downgrade {
 }
 
 impl Member {
-    pub(crate) fn read(id: u64, value: &[u8]) -> Result<Self, String> {
+    pub(crate) fn read(id: u64, value: &[u8]) -> Result<Self, Error> {
         let fields = object(value)?;
         Ok(Self {
             id,
@@ -286,7 +286,7 @@ impl Member {
 fn for_each<S: ReadAt>(
     reader: &Reader<S>,
     bucket: &'static str,
-    mut take: impl FnMut(&[u8], &[u8]) -> Result<(), String>,
+    mut take: impl FnMut(&[u8], &[u8]) -> Result<(), Error>,
 ) -> Result<(), Error> {
     let Some(rows) = reader.bucket(bucket.as_bytes())? else { return Ok(()) };
     let mut cursor = rows.cursor()?;
@@ -296,8 +296,8 @@ fn for_each<S: ReadAt>(
     Ok(())
 }
 
-fn push<M: Message + Default>(into: &mut Vec<M>, bytes: &[u8]) -> Result<(), String> {
-    into.push(M::decode(bytes).map_err(|cause| cause.to_string())?);
+fn push<M: Message + Default>(into: &mut Vec<M>, bytes: &[u8]) -> Result<(), Error> {
+    into.push(M::decode(bytes)?);
     Ok(())
 }
 
@@ -308,12 +308,14 @@ fn stored<const N: usize>(
     stored.collect()
 }
 
-fn number(value: &[u8]) -> Result<u64, String> {
-    let bytes = value.try_into().map_err(|_| format!("it has {} bytes, not 8", value.len()))?;
+fn number(value: &[u8]) -> Result<u64, Error> {
+    let bytes = value
+        .try_into()
+        .map_err(|_| Error::malformed(format!("it has {} bytes, not 8", value.len())))?;
     Ok(u64::from_be_bytes(bytes))
 }
 
-fn ranges(value: &[u8]) -> Result<Vec<Range<i64>>, String> {
+fn ranges(value: &[u8]) -> Result<Vec<Range<i64>>, Error> {
     let range = |pair: &[u8]| {
         let (start, end) = pair.split_at(pair.len() / 2);
         Ok(number(start)?.cast_signed()..number(end)?.cast_signed())
@@ -321,13 +323,13 @@ fn ranges(value: &[u8]) -> Result<Vec<Range<i64>>, String> {
     value.chunks(16).map(range).collect()
 }
 
-fn revision(value: &[u8]) -> Result<i64, String> {
+fn revision(value: &[u8]) -> Result<i64, Error> {
     let found = RecordKey::decode(value).map(|key| key.main);
-    found.map_err(|_| format!("{} is no revision", value.escape_ascii()))
+    found.map_err(|_| Error::malformed(format!("{} is no revision", value.escape_ascii())))
 }
 
-fn text(value: &[u8]) -> Result<String, String> {
-    String::from_utf8(value.to_vec()).map_err(|cause| cause.to_string())
+fn text(value: &[u8]) -> Result<String, Error> {
+    String::from_utf8(value.to_vec()).map_err(Error::malformed)
 }
 
 /// etcd writes ids without leading zeros.
@@ -335,19 +337,19 @@ fn hex(id: u64) -> Vec<u8> {
     format!("{id:x}").into_bytes()
 }
 
-pub(crate) fn member_id(key: &[u8]) -> Result<u64, String> {
+pub(crate) fn member_id(key: &[u8]) -> Result<u64, Error> {
     let text = std::str::from_utf8(key).ok().filter(|text| !text.starts_with('+'));
     let id = text.and_then(|text| u64::from_str_radix(text, 16).ok());
-    id.ok_or_else(|| "the key is no id of a member".to_owned())
+    id.ok_or_else(|| Error::malformed("the key is no id of a member"))
 }
 
 pub(crate) type Fields = Map<String, Value>;
 
-pub(crate) fn object(value: &[u8]) -> Result<Fields, String> {
+pub(crate) fn object(value: &[u8]) -> Result<Fields, Error> {
     match serde_json::from_slice(value) {
         Ok(Value::Object(fields)) => Ok(fields),
-        Ok(_) => Err("it is no JSON object".to_owned()),
-        Err(cause) => Err(format!("it is no JSON: {cause}")),
+        Ok(_) => Err(Error::malformed("it is no JSON object")),
+        Err(cause) => Err(Error::malformed(format!("it is no JSON: {cause}"))),
     }
 }
 
@@ -356,10 +358,12 @@ fn field<T>(
     fields: &Fields,
     name: &str,
     read: impl Fn(&Value) -> Option<T>,
-) -> Result<Option<T>, String> {
+) -> Result<Option<T>, Error> {
     match fields.get(name) {
         None | Some(Value::Null) => Ok(None),
-        Some(value) => read(value).map(Some).ok_or_else(|| format!("{name} cannot be {value}")),
+        Some(value) => read(value)
+            .map(Some)
+            .ok_or_else(|| Error::malformed(format!("{name} cannot be {value}"))),
     }
 }
 
@@ -367,19 +371,19 @@ fn list<T>(value: &Value, read: impl Fn(&Value) -> Option<T>) -> Option<Vec<T>> 
     value.as_array()?.iter().map(read).collect()
 }
 
-fn ids(fields: &Fields, name: &str) -> Result<Vec<u64>, String> {
+fn ids(fields: &Fields, name: &str) -> Result<Vec<u64>, Error> {
     Ok(field(fields, name, |value| list(value, Value::as_u64))?.unwrap_or_default())
 }
 
-fn strings(fields: &Fields, name: &str) -> Result<Vec<String>, String> {
+fn strings(fields: &Fields, name: &str) -> Result<Vec<String>, Error> {
     let read = |value: &Value| value.as_str().map(str::to_owned);
     Ok(field(fields, name, |value| list(value, read))?.unwrap_or_default())
 }
 
-fn string(fields: &Fields, name: &str) -> Result<String, String> {
+fn string(fields: &Fields, name: &str) -> Result<String, Error> {
     Ok(field(fields, name, |value| value.as_str().map(str::to_owned))?.unwrap_or_default())
 }
 
-pub(crate) fn flag(fields: &Fields, name: &str) -> Result<bool, String> {
+pub(crate) fn flag(fields: &Fields, name: &str) -> Result<bool, Error> {
     Ok(field(fields, name, Value::as_bool)?.unwrap_or_default())
 }

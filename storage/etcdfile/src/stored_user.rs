@@ -5,6 +5,7 @@
 
 use prost::Message;
 
+use crate::error::Error;
 use crate::messages::{User, UserOptions};
 
 #[derive(Message)]
@@ -19,9 +20,8 @@ struct StoredUser {
     options: Option<Vec<u8>>,
 }
 
-pub(crate) fn read(row: &[u8]) -> Result<User, String> {
-    let StoredUser { name, password, roles, options } =
-        StoredUser::decode(row).map_err(|cause| cause.to_string())?;
+pub(crate) fn read(row: &[u8]) -> Result<User, Error> {
+    let StoredUser { name, password, roles, options } = StoredUser::decode(row)?;
     // `no_password` is field 1. Go encodes it before unknown fields, and omits it if it is false.
     let options = options.map(|bytes| UserOptions { no_password: bytes.starts_with(&[0x08, 1]) });
     Ok(User { name, password, roles, options })

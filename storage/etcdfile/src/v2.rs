@@ -27,6 +27,7 @@ use prost::Message;
 use serde_json::Value;
 
 use crate::change::MemberChange;
+use crate::error::Error;
 use crate::state::{Member, State, member_id};
 use crate::wal::{CHANGE, Entry, Log};
 
@@ -89,21 +90,22 @@ impl V2Store {
     ///
     /// # Errors
     /// The file is damaged, or has keys that are more than 60 directories deep.
-    pub fn of_snapshot(file: &[u8]) -> Result<Self, String> {
-        let file = SnapshotFile::decode(file).map_err(|cause| cause.to_string())?;
+    pub fn of_snapshot(file: &[u8]) -> Result<Self, Error> {
+        let file = SnapshotFile::decode(file)?;
         if crc32c::crc32c(&file.data) != file.sum {
-            return Err("it does not have its checksum".into());
+            return Err(Error::malformed("it does not have its checksum"));
         }
-        let snapshot = Snapshot::decode(&file.data[..]).map_err(|cause| cause.to_string())?;
+        let snapshot = Snapshot::decode(&file.data[..])?;
         let store: Value = serde_json::from_slice(&snapshot.store)
-            .map_err(|cause| format!("its store is no JSON: {cause}"))?;
+            .map_err(|cause| Error::malformed(format!("its store is no JSON: {cause}")))?;
         let mut found = Self { keys: Keys::of_json(&store)?, ..Self::default() };
         let cluster = &store["Root"]["Children"]["0"]["Children"];
         for (id, node) in keys::children(&cluster["members"]) {
             let id = member_id(id.as_bytes())?;
             let read = |name: &str| {
                 let json = node["Children"][name]["Value"].as_str().unwrap_or("{}");
-                Member::read(id, json.as_bytes()).map_err(|why| format!("member {id:x}: {why}"))
+                Member::read(id, json.as_bytes())
+                    .map_err(|why| Error::malformed(format!("member {id:x}: {why}")))
             };
             let Member { name, client_urls, .. } = read("attributes")?;
             found.members.insert(id, Member { name, client_urls, ..read("raftAttributes")? });
@@ -112,7 +114,7 @@ impl V2Store {
             found.removed.insert(member_id(id.as_bytes())?);
         }
         match found.members.is_empty() {
-            true => Err("its store has no members".into()),
+            true => Err(Error::malformed("its store has no members")),
             false => Ok(found),
         }
     }
@@ -122,14 +124,15 @@ impl V2Store {
     ///
     /// # Errors
     /// An entry is damaged. `state` is then unchanged.
-    pub fn catch_up<S: ReadAt>(mut self, log: &Log<S>, state: &mut State) -> Result<u64, String> {
+    pub fn catch_up<S: ReadAt>(mut self, log: &Log<S>, state: &mut State) -> Result<u64, Error> {
         let mut listed = None;
         for entry in log.entries() {
-            let entry = entry.map_err(|error| error.to_string())?;
+            let entry = entry?;
             if entry.index > state.consistent_index && listed.is_none() {
                 listed = Some((self.members.clone(), self.removed.clone()));
             }
-            self.apply(&entry, state).map_err(|why| format!("entry {}: {why}", entry.index))?;
+            self.apply(&entry, state)
+                .map_err(|why| Error::malformed(format!("entry {}: {why}", entry.index)))?;
         }
         let (members, removed) = listed.unwrap_or((self.members, self.removed));
         state.members = members.into_values().collect();
@@ -137,12 +140,12 @@ impl V2Store {
         Ok(self.keys.count())
     }
 
-    fn apply(&mut self, entry: &Entry, state: &State) -> Result<(), String> {
+    fn apply(&mut self, entry: &Entry, state: &State) -> Result<(), Error> {
         if entry.kind == CHANGE {
             self.keys.index += self.change(MemberChange::decode(&entry.data)?, state);
             return Ok(());
         }
-        let logged = Logged::decode(&entry.data[..]).map_err(|cause| cause.to_string())?;
+        let logged = Logged::decode(&entry.data[..])?;
         let Some(field) = logged.v2 else {
             self.keys.index += u64::from(logged.cluster_version.is_some());
             if let Some(Publish { member, attributes }) = logged.publish {
@@ -151,8 +154,7 @@ impl V2Store {
             return Ok(());
         };
         let is_method = field.first().is_some_and(u8::is_ascii_uppercase);
-        let request = Request::decode(if is_method { &entry.data[..] } else { &field[..] });
-        let request = request.map_err(|cause| cause.to_string())?;
+        let request = Request::decode(if is_method { &entry.data[..] } else { &field[..] })?;
         let member = request.path.strip_prefix(b"/0/members/");
         match member.and_then(|path| path.strip_suffix(b"/attributes")) {
             Some(id) => {

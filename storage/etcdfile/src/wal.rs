@@ -245,8 +245,9 @@ impl<S: ReadAt> Log<S> {
             let mut frames = Frames { name: name.clone(), window, offset: 0, sum, is_last };
             let mut number = 0;
             while let Some((offset, length, record)) = frames.next_record(number)? {
-                let damaged = |why: String| Error::log(name, offset, why);
-                let length = u32::try_from(length).map_err(|_| damaged("it is too long".into()))?;
+                let damaged = |why: Error| Error::log(name, offset, why);
+                let length = u32::try_from(length)
+                    .map_err(|_| damaged(Error::malformed("it is too long")))?;
                 let place = Place { file: file as u32, length, offset };
                 self.content.take(record, number, place).map_err(damaged)?;
                 number += 1;
@@ -263,13 +264,15 @@ impl<S: ReadAt> Log<S> {
 
 impl Content {
     /// Adds a record. `number` records of its file come before it.
-    fn take(&mut self, record: Record, number: u64, place: Place) -> Result<(), String> {
+    fn take(&mut self, record: Record, number: u64, place: Place) -> Result<(), Error> {
         match (number, record.kind) {
             (0, SUM) => {}
             (1, METADATA) => {
                 let found: Metadata = decode(record.data)?;
                 if self.metadata != Metadata::default() && self.metadata != found {
-                    return Err("the file belongs to another member than the one before".into());
+                    return Err(Error::malformed(
+                        "the file belongs to another member than the one before",
+                    ));
                 }
                 self.metadata = found;
             }
@@ -277,7 +280,10 @@ impl Content {
             (2.., STATE) => {
                 let (found, before) = (decode::<HardState>(record.data)?, self.hard_state.term);
                 if found.term < before.max(1) {
-                    return Err(format!("term {} cannot follow {before}", found.term));
+                    return Err(Error::malformed(format!(
+                        "term {} cannot follow {before}",
+                        found.term
+                    )));
                 }
                 self.hard_state = found;
                 self.accept_snapshot_if(|index| index <= found.commit)?;
@@ -290,29 +296,38 @@ impl Content {
                     self.received = Some(mark);
                 }
             }
-            (_, kind) => return Err(format!("a record of type {kind} cannot be here")),
+            (_, kind) => {
+                return Err(Error::malformed(format!("a record of type {kind} cannot be here")));
+            }
         }
         Ok(())
     }
 
-    fn append(&mut self, entry: &Entry, place: Place) -> Result<(), String> {
+    fn append(&mut self, entry: &Entry, place: Place) -> Result<(), Error> {
         let Entry { kind, term, index, .. } = *entry;
         let Some(previous) = index.checked_sub(1) else {
-            return Err("an entry has no index".into());
+            return Err(Error::malformed("an entry has no index"));
         };
         self.accept_snapshot_if(|index| index == previous)?;
         // If the entry does not follow the received snapshot, the member was killed before it
         // accepted the snapshot.
         self.received = None;
         if previous > self.last {
-            return Err(format!("entry {index} cannot follow entry {}", self.last));
+            return Err(Error::malformed(format!(
+                "entry {index} cannot follow entry {}",
+                self.last
+            )));
         }
         let before = self.term_at(previous).unwrap_or(0);
         if term < before.max(1) {
-            return Err(format!("term {term} of entry {index} cannot follow term {before}"));
+            return Err(Error::malformed(format!(
+                "term {term} of entry {index} cannot follow term {before}"
+            )));
         }
         if !matches!((kind, entry.data.is_empty()), (0, _) | (CHANGE, false)) {
-            return Err(format!("entry {index} is of a kind that etcd does not write"));
+            return Err(Error::malformed(format!(
+                "entry {index} is of a kind that etcd does not write"
+            )));
         }
         self.terms.truncate(self.terms.partition_point(|(first, _)| *first < index));
         if term != before {
@@ -323,7 +338,7 @@ impl Content {
     }
 
     /// Remembers the place of the entry after `previous`, if the database lacks it.
-    fn keep(&mut self, previous: u64, place: Place) -> Result<(), String> {
+    fn keep(&mut self, previous: u64, place: Place) -> Result<(), Error> {
         let Some(at) = previous.checked_sub(self.after) else {
             // The database has this index. The entry truncates the log, so all remembered entries
             // are gone.
@@ -332,7 +347,7 @@ impl Content {
         };
         let count = self.entries.len() as u64;
         if at > count {
-            return Err(format!("entry {} is missing", self.after + count + 1));
+            return Err(Error::malformed(format!("entry {} is missing", self.after + count + 1)));
         }
         self.entries.truncate(at as usize);
         self.entries.push(place);
@@ -340,17 +355,17 @@ impl Content {
     }
 
     /// Replaces all entries with the received snapshot (law 4), if `test` accepts the snapshot's index.
-    fn accept_snapshot_if(&mut self, test: impl Fn(u64) -> bool) -> Result<(), String> {
+    fn accept_snapshot_if(&mut self, test: impl Fn(u64) -> bool) -> Result<(), Error> {
         let Some(SnapshotMark { index, term }) = self.received.take_if(|mark| test(mark.index))
         else {
             return Ok(());
         };
         if index > self.after {
-            return Err(format!(
+            return Err(Error::malformed(format!(
                 "the log continues from a snapshot up to entry {index}, but the database ends with entry {}, and \
                  there is no file {index:016x}.snap.db beside it",
                 self.after
-            ));
+            )));
         }
         (self.last, self.terms) = (index, vec![(index, term)]);
         self.entries.clear();
@@ -363,16 +378,16 @@ impl Content {
     }
 
     /// Checks that the log reaches as far as the database and the commit index.
-    fn end(&mut self) -> Result<(), String> {
+    fn end(&mut self) -> Result<(), Error> {
         let (after, commit) = (self.after, self.hard_state.commit);
         self.accept_snapshot_if(|index| index <= after)?;
         match self.last {
-            last if last < after => {
-                Err(format!("the log ends with entry {last}, but the database has entry {after}"))
-            }
-            last if last < commit => {
-                Err(format!("the log ends with entry {last}, but entry {commit} was committed"))
-            }
+            last if last < after => Err(Error::malformed(format!(
+                "the log ends with entry {last}, but the database has entry {after}"
+            ))),
+            last if last < commit => Err(Error::malformed(format!(
+                "the log ends with entry {last}, but entry {commit} was committed"
+            ))),
             _ => Ok(()),
         }
     }
@@ -525,8 +540,8 @@ impl<S: ReadAt> Window<'_, S> {
     }
 }
 
-fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, String> {
-    M::decode(bytes).map_err(|cause| cause.to_string())
+fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, Error> {
+    Ok(M::decode(bytes)?)
 }
 
 /// Parses the sequence number and the first index from a file's name.

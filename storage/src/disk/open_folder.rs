@@ -20,6 +20,7 @@ use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use holdfast_core::store::Cause;
 use rustix::fs::{AtFlags, CWD, Dir, FileType, FlockOperation, Mode, OFlags, flock};
 use rustix::io::Errno;
 
@@ -64,10 +65,12 @@ impl OpenFolder {
     ///
     /// # Errors
     /// The error of `work`, with the fixed path replaced by the path that the operator knows.
-    pub fn within<T>(&self, work: impl FnOnce(&Path) -> Result<T, String>) -> Result<T, String> {
+    pub fn within<T>(&self, work: impl FnOnce(&Path) -> Result<T, Cause>) -> Result<T, Cause> {
         let fixed = self.fixed_path();
-        let known =
-            |text: String| text.replace(&*fixed.to_string_lossy(), &self.path.to_string_lossy());
+        let known = |why: Cause| {
+            why.kind
+                .because(why.text.replace(&*fixed.to_string_lossy(), &self.path.to_string_lossy()))
+        };
         work(&fixed).map_err(known)
     }
 
@@ -278,7 +281,7 @@ mod tests {
         let disk = FileDisk::open_with(&member, Default::default()).expect("it opens");
         rename_file(&member, &aside).expect("it is moved");
         conformance(&disk);
-        let mark = |folder: &Path| fs::write(folder.join("mark"), "").map_err(|_| String::new());
+        let mark = |folder: &Path| fs::write(folder.join("mark"), "").map_err(Cause::from);
         disk.directory().within(mark).expect("it is written");
         assert!(aside.join("mark").exists() && !member.exists());
     }

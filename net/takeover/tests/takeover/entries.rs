@@ -12,6 +12,7 @@ use holdfast_core::entry::command::Command;
 use holdfast_core::entry::{Entry, codec};
 use holdfast_core::id::{MemberId, Position, Revision};
 use holdfast_core::machine::Machine;
+use holdfast_core::store::Cause;
 use prost::Message;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 use serde_json::{Value, json};
@@ -20,7 +21,7 @@ use crate::draw::{Draw, NAMES, add, nested, own_entry, put};
 use crate::replica::{Replica, command_of};
 use crate::{FLAGS, RELEASE, hex};
 
-fn translate(kind: i32, data: impl Into<Bytes>) -> Result<Entry, String> {
+fn translate(kind: i32, data: impl Into<Bytes>) -> Result<Entry, Cause> {
     from_etcd(&raftpb::Entry { kind, data: data.into(), ..Default::default() }, RELEASE, FLAGS)
 }
 
@@ -196,7 +197,7 @@ fn unknown_and_large_entries_are_stored_up_to_a_limit() {
     assert_unreadable(CONF_CHANGE, change(1, 7, vec![0; 4 << 20].into()));
     let cases = [(2, Vec::new(), "unknown kind 2"), (NORMAL, vec![0; 32 << 20], "the limit is")];
     for (kind, data, wanted) in cases {
-        let why = translate(kind, data).map(drop).expect_err(wanted);
+        let why = translate(kind, data).map(drop).expect_err(wanted).text;
         assert!(why.contains(wanted), "{why}");
     }
 }

@@ -7,6 +7,7 @@ use holdfast_border::raftpb::{APPEND, CONF_CHANGE, Entry, Message, NORMAL, PROPO
 use holdfast_core::api::membership::{Membership, Version};
 use holdfast_core::id::{Index, MemberId, Position, Term};
 use holdfast_core::message::{RaftKind, RaftMessage};
+use holdfast_core::store::Cause;
 use serde_json::{Value, json};
 
 use crate::{FLAGS, RELEASE, hex};
@@ -20,7 +21,7 @@ fn vector(kind: u8, rest: &str) -> Message {
     Message::read(hex(&text)).expect("it is sound")
 }
 
-fn translate(message: Message) -> Result<RaftMessage, String> {
+fn translate(message: Message) -> Result<RaftMessage, Cause> {
     Inbound::new(FLAGS).translate(message, RELEASE)
 }
 

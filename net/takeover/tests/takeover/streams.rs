@@ -3,14 +3,12 @@
 use bytes::BytesMut;
 use holdfast_border::raftpb::{APPEND, ENTRIES_MAX, Entry, MESSAGE_BYTES_MAX, Message};
 use holdfast_border::stream::{Kind, Reader};
+use holdfast_core::store::Cause;
 use prost::Message as _;
 
 use crate::hex;
 
-fn read<'a>(
-    kind: Kind,
-    pieces: impl IntoIterator<Item = &'a [u8]>,
-) -> Result<Vec<Message>, String> {
+fn read<'a>(kind: Kind, pieces: impl IntoIterator<Item = &'a [u8]>) -> Result<Vec<Message>, Cause> {
     let (mut reader, mut messages) = (Reader::new(kind, 1, 2), Vec::new());
     for piece in pieces {
         reader.push(piece);
@@ -105,5 +103,5 @@ fn the_entries_of_a_message_are_limited_in_number_and_in_bytes() {
         Entry { data: vec![0; MESSAGE_BYTES_MAX / 8].into(), ..Entry::default() }.encode_to_vec();
     let (head, length) = (hex("01 00000000000000ff"), (entry.len() as u64).to_be_bytes());
     let pieces = [&head[..]].into_iter().chain([&length[..], &entry].repeat(8));
-    assert!(read(Kind::Appends, pieces).is_err_and(|why| why.contains("more than")));
+    assert!(read(Kind::Appends, pieces).is_err_and(|why| why.text.contains("more than")));
 }

@@ -232,7 +232,7 @@ impl Restored {
     ) -> Result<Position, String> {
         let until = next.map_or(Until::End, |next| Until::Entry(next.name.end().at.index));
         let mut show = |done, total| bar.show(done, total);
-        self.state.apply_log(archived, &plan, until, (&Limits::default(), &mut show))
+        Ok(self.state.apply_log(archived, &plan, until, (&Limits::default(), &mut show))?)
     }
 
     fn compare(&self, other: &Restored) -> Result<(), String> {

@@ -47,9 +47,9 @@ pub async fn of(flags: &Flags, ca: &str) -> Result<Vec<Target>, Fault> {
     }
     let place = format!("--discovery-srv {domain}");
     let failed = |why: String| fault("cannot discover the cluster", &place, why);
-    let resolver = Resolver::of_process().map_err(failed)?;
+    let resolver = Resolver::of_process().map_err(|why| failed(why.text))?;
     let found = endpoints(&resolver, domain, flags.text("discovery-srv-name")).await;
-    let mut found = found.map_err(failed)?;
+    let mut found = found.map_err(|why| failed(why.text))?;
     let urls: Vec<String> = found.iter().map(Endpoint::url).collect();
     info!(srv_server = domain, endpoints = urls.join(","), "discovered cluster from SRV");
     if !flags.switch("insecure-discovery") {

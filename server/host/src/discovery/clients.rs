@@ -5,6 +5,8 @@
 //! Worked example: `endpoints(&resolver, "example.com", "prod")` asks for the services
 //! `etcd-client-ssl-prod` and `etcd-client-prod` of `example.com`.
 
+use holdfast_core::store::Cause;
+
 use super::dns::{Resolver, SrvRecord};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,12 +32,12 @@ pub async fn endpoints(
     resolver: &Resolver,
     domain: &str,
     name: &str,
-) -> Result<Vec<Endpoint>, String> {
+) -> Result<Vec<Endpoint>, Cause> {
     let [secure, plain] = ["etcd-client-ssl", "etcd-client"].map(|service| named(service, name));
     let (secure, plain) =
         (resolver.services(&secure, domain).await, resolver.services(&plain, domain).await);
     if let (Err(secure), Err(plain)) = (&secure, &plain) {
-        return Err(format!("dns lookup errors: {secure} and {plain}"));
+        return Err(secure.kind.because(format!("dns lookup errors: {secure} and {plain}")));
     }
     let all = [(secure, true), (plain, false)].into_iter().flat_map(|(services, is_secure)| {
         let services = services.unwrap_or_default().into_iter();

@@ -24,8 +24,11 @@ use domain::resolv::StubResolver;
 use domain::resolv::stub::Answer;
 use domain::resolv::stub::conf::{ResolvConf, ServerConf, Transport};
 use futures_util::future::BoxFuture;
+use holdfast_core::store::{Cause, FaultKind};
 use rand::RngExt;
 use rand::rngs::StdRng;
+
+use super::wrong;
 
 /// The environment variable with the address of a name server, such as `127.0.0.1:5353`, that
 /// replaces the system's.
@@ -64,14 +67,14 @@ impl Resolver {
     ///
     /// # Errors
     /// The variable holds no valid address.
-    pub fn of_process() -> Result<Resolver, String> {
+    pub fn of_process() -> Result<Resolver, Cause> {
         match std::env::var_os(NAME_SERVER) {
             Some(given) if !given.is_empty() => {
                 let given = given.to_string_lossy();
                 let server = given.parse().map_err(|_| {
-                    format!(
+                    wrong(format!(
                         "{NAME_SERVER}={given}: use an address with a port, such as 10.0.0.2:53"
-                    )
+                    ))
                 })?;
                 Ok(Resolver::at(server))
             }
@@ -90,10 +93,10 @@ impl Resolver {
     ///
     /// # Errors
     /// There is no such record, no name server answers, or the domain is no valid name.
-    pub async fn services(&self, service: &str, domain: &str) -> Result<Vec<SrvRecord>, String> {
+    pub async fn services(&self, service: &str, domain: &str) -> Result<Vec<SrvRecord>, Cause> {
         let name = format!("_{service}._tcp.{domain}");
-        let failed = |why: String| format!("SRV records of {name}: {why}");
-        let mut last = "there are none".to_owned();
+        let failed = |why: Cause| why.under(format!("SRV records of {name}"));
+        let mut last = wrong("there are none");
         for candidate in self.candidates(&name).map_err(failed)? {
             match self.ask(&candidate).await.and_then(|answer| records(&answer)) {
                 Ok(found) if found.is_empty() => {}
@@ -108,18 +111,20 @@ impl Resolver {
     }
 
     /// The full names to try for `name`, by `search` and `ndots` of `/etc/resolv.conf` (law 1).
-    fn candidates(&self, name: &str) -> Result<Vec<HostName>, String> {
+    fn candidates(&self, name: &str) -> Result<Vec<HostName>, Cause> {
         let options = self.stub.options();
         let suffixes = options.search.as_slice().iter().map(ToString::to_string);
         completed(name, options.ndots, suffixes)
             .iter()
-            .map(|name| HostName::from_str(name).map_err(|why| format!("{name} is no name: {why}")))
+            .map(|name| {
+                HostName::from_str(name).map_err(|why| wrong(format!("{name} is no name: {why}")))
+            })
             .collect()
     }
 
     /// Asks for the SRV records of a name. Asks again if no server answers, since a packet may be
     /// lost.
-    fn ask<'a>(&'a self, name: &'a HostName) -> BoxFuture<'a, Result<Answer, String>> {
+    fn ask<'a>(&'a self, name: &'a HostName) -> BoxFuture<'a, Result<Answer, Cause>> {
         Box::pin(async move {
             let attempts = self.stub.options().attempts.clamp(1, ATTEMPTS_MAX);
             let mut failure = io::Error::from(io::ErrorKind::TimedOut);
@@ -129,7 +134,7 @@ impl Resolver {
                     Err(error) => failure = error,
                 }
             }
-            Err(format!("no name server answers: {failure}"))
+            Err(FaultKind::Connection.because(format!("no name server answers: {failure}")))
         })
     }
 }
@@ -147,13 +152,14 @@ fn completed(name: &str, dots: usize, search: impl Iterator<Item = String>) -> V
 }
 
 /// The records in an answer; none if the name does not exist.
-fn records(answer: &Answer) -> Result<Vec<SrvRecord>, String> {
+fn records(answer: &Answer) -> Result<Vec<SrvRecord>, Cause> {
     match answer.header().rcode() {
         Rcode::NOERROR => {}
         Rcode::NXDOMAIN => return Ok(Vec::new()),
-        code => return Err(format!("the name server answers {code}")),
+        code => return Err(FaultKind::Protocol.because(format!("the name server answers {code}"))),
     }
-    let broken = |error| format!("the name server's answer is broken: {error}");
+    let broken =
+        |error| FaultKind::Protocol.because(format!("the name server's answer is broken: {error}"));
     let mut found = Vec::new();
     for record in answer.answer().map_err(broken)?.limit_to_in::<Srv<_>>() {
         let record = record.map_err(broken)?;

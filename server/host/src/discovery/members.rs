@@ -17,6 +17,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use holdfast_core::store::Cause;
 use holdfast_net::runtime::address::preferred_address;
 use holdfast_net::runtime::aside::resolve;
 use holdfast_settings::config::MemberUrl;
@@ -24,6 +25,7 @@ use tracing::{info, warn};
 
 use super::clients::named;
 use super::dns::Resolver;
+use super::wrong;
 
 /// A member as its flags describe it.
 #[derive(Clone, Copy, Debug)]
@@ -42,7 +44,7 @@ pub async fn listed(
     own: Own<'_>,
     domain: &str,
     service_name: &str,
-) -> Result<String, String> {
+) -> Result<String, Cause> {
     let mut places = Vec::new();
     for url in own.peer_urls {
         places.push((url, address(url).await));
@@ -52,7 +54,7 @@ pub async fn listed(
     for (service, scheme) in [("etcd-server-ssl", "https"), ("etcd-server", "http")] {
         let found = resolver.services(&named(service, service_name), domain).await;
         let mut found = found.unwrap_or_else(|why| {
-            failures.push(why);
+            failures.push(why.text);
             Vec::new()
         });
         // The order of the records is random, but every member must number them alike.
@@ -61,7 +63,8 @@ pub async fn listed(
             if !seen.insert(record.address()) {
                 continue;
             }
-            let url = MemberUrl::parse(&format!("{scheme}://{}", record.address()))?;
+            let url =
+                MemberUrl::parse(&format!("{scheme}://{}", record.address())).map_err(wrong)?;
             let address = address(&url).await;
             let is_there = |(own, place): &(&MemberUrl, Option<SocketAddr>)| {
                 own.address() == url.address() || (place.is_some() && *place == address)
@@ -85,7 +88,7 @@ pub async fn listed(
         }
     }
     if !is_found {
-        return Err(missing(own, &parts, &failures));
+        return Err(wrong(missing(own, &parts, &failures)));
     }
     let list = parts.join(",");
     info!(domain, initial_cluster = list, "got bootstrap from DNS for etcd-server");

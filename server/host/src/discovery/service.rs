@@ -26,6 +26,7 @@ use holdfast_client::secure::{ClientTls, Secure};
 use holdfast_client::watches::Watches;
 use holdfast_client::{method, prefix_end};
 use holdfast_core::id::MemberId;
+use holdfast_core::store::Cause;
 use holdfast_member::identity::Hex;
 use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_net::proto::stub::Rpc;
@@ -34,6 +35,8 @@ use pb::range_request::{SortOrder, SortTarget};
 use tokio::time::{sleep, timeout};
 use tonic::Code;
 use tracing::{info, warn};
+
+use super::wrong;
 
 const ROOT: &str = "/_etcd/registry";
 
@@ -66,7 +69,7 @@ struct Registry<'a> {
 ///
 /// # Errors
 /// The cluster is full or has no size, or the service refuses the client.
-pub async fn join(flags: &DiscoveryService, id: MemberId, own: String) -> Result<String, String> {
+pub async fn join(flags: &DiscoveryService, id: MemberId, own: String) -> Result<String, Cause> {
     let client = client(flags)?;
     let key = format!("{ROOT}/{}/members/{}", flags.token, Hex(id.0));
     let registry = Registry { flags, client, key, own };
@@ -91,8 +94,8 @@ pub async fn join(flags: &DiscoveryService, id: MemberId, own: String) -> Result
 }
 
 /// A client of the discovery service. Its calls have no time limit.
-fn client(flags: &DiscoveryService) -> Result<Client, String> {
-    Client::new(options(flags)).map_err(|exit| exit.sentence().to_owned())
+fn client(flags: &DiscoveryService) -> Result<Client, Cause> {
+    Client::new(options(flags)).map_err(|exit| wrong(exit.sentence()))
 }
 
 fn options(flags: &DiscoveryService) -> Options {
@@ -132,12 +135,12 @@ impl Registry<'_> {
         &self,
         what: &str,
         mut attempt: impl FnMut() -> F,
-    ) -> Result<T, String> {
+    ) -> Result<T, Cause> {
         let mut pause = PAUSE_MIN;
         loop {
             match attempt().await {
                 Ok(done) => return Ok(done),
-                Err(Trouble::Final(why)) => return Err(why),
+                Err(Trouble::Final(why)) => return Err(wrong(why)),
                 Err(Trouble::Passing(error)) => warn!(
                     error,
                     endpoints = self.flags.endpoints.join(","),
@@ -265,6 +268,6 @@ mod tests {
         let Caller::User(name, password) = options(service).caller else { panic!("no user") };
         assert_eq!((&name[..], &password.0[..]), (&b"m1"[..], &b"cHc="[..]));
         let error = client(service).expect_err("the authority's file is missing");
-        assert!(error.contains("--cacert /no/ca.crt"), "{error}");
+        assert!(error.text.contains("--cacert /no/ca.crt"), "{error}");
     }
 }

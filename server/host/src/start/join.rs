@@ -88,9 +88,8 @@ pub(super) async fn join_on(
          given URLs: check that a member of --initial-cluster runs and can be reached{reasons}",
     )))?;
     let unmatched = unmatched_urls(config, &roster);
-    let own = late_names::compared(network.runtime, &unmatched, || find_own(config, &roster))
-        .await
-        .map_err(wrong)?;
+    let own =
+        late_names::compared(network.runtime, &unmatched, || find_own(config, &roster)).await?;
     if roster.genesis.is_empty() {
         return Err(wrong("the cluster was made before members could join it"));
     }
@@ -163,9 +162,9 @@ pub(super) async fn check_founder(config: &Config, runtime: &impl Runtime) -> Re
     let urls: Vec<&str> = urls.map(MemberUrl::as_str).collect();
     let compare = || {
         let checked = check_advertised(members, &config.name, advertised);
-        checked.map_err(|flaw| format!("failed to verify flags: {flaw}"))
+        checked.map_err(|flaw| wrong(format!("failed to verify flags: {flaw}")))
     };
-    late_names::compared(runtime, &urls, compare).await.map_err(wrong)
+    late_names::compared(runtime, &urls, compare).await
 }
 
 /// The identity of this member in the new cluster that its flags describe.
@@ -245,13 +244,13 @@ async fn is_dialled_by_peers<R: Runtime>(
 
 /// Finds this member in a peer's list. Both lists must have the same members, each with the same
 /// peer URLs.
-fn find_own<'a>(config: &Config, roster: &'a MemberList) -> Result<&'a Member, String> {
+fn find_own<'a>(config: &Config, roster: &'a MemberList) -> Result<&'a Member, Cause> {
     let listed = &config.initial_cluster;
     let unequal = |why: String| {
-        format!(
+        wrong(format!(
             "error validating peerURLs: {why}; --initial-cluster must list exactly the members of the \
              running cluster, this one included: add it first (member add)"
-        )
+        ))
     };
     if listed.len() != roster.members.len() {
         let (given, there) = (listed.len(), roster.members.len());
@@ -378,11 +377,11 @@ mod tests {
         roster.members[1].peer_urls = vec!["http://127.0.0.1:1".into()];
         assert_eq!(unmatched_urls(&config, &roster), ["http://127.0.0.1:2", "http://127.0.0.1:3"]);
         let error = find_own(&config, &roster).expect_err("nobody is at :2");
-        assert!(error.contains("unmatched member while checking PeerURLs"), "{error}");
+        assert!(error.text.contains("unmatched member while checking PeerURLs"), "{error}");
         roster.members.pop();
         assert_eq!(unmatched_urls(&config, &roster), [""; 0]);
         let error = find_own(&config, &roster).expect_err("it was not added");
-        assert!(error.contains("member count is unequal"), "{error}");
+        assert!(error.text.contains("member count is unequal"), "{error}");
     }
 
     #[tokio::test]

@@ -9,6 +9,7 @@
 use std::net::ToSocketAddrs;
 use std::time::Duration;
 
+use holdfast_core::store::Cause;
 use holdfast_net::runtime::Runtime;
 use holdfast_net::runtime::address::address_of;
 use holdfast_net::runtime::socket::file_of;
@@ -25,8 +26,8 @@ const PAUSE: Duration = Duration::from_secs(1);
 pub(super) async fn compared<T>(
     runtime: &impl Runtime,
     urls: &[&str],
-    compare: impl Fn() -> Result<T, String>,
-) -> Result<T, String> {
+    compare: impl Fn() -> Result<T, Cause>,
+) -> Result<T, Cause> {
     let deadline = runtime.now() + PATIENCE;
     loop {
         let flaw = match compare() {
@@ -38,10 +39,10 @@ pub(super) async fn compared<T>(
             return compare();
         };
         if runtime.now() >= deadline {
-            return Err(format!(
+            return Err(flaw.kind.because(format!(
                 "failed to resolve {url:?} within {PATIENCE:?} ({error}): check the name and its \
                  DNS record. Without its address: {flaw}"
-            ));
+            )));
         }
         warn!(url, error, "failed to resolve URL Host");
         runtime.sleep(PAUSE).await;
@@ -58,16 +59,21 @@ fn failure(url: &str) -> Option<String> {
 mod tests {
     use std::cell::Cell;
 
+    use holdfast_core::store::FaultKind;
     use holdfast_net::runtime::tokio_runtime::TokioRuntime;
 
     use super::*;
 
     /// Only comparison number `succeeding` succeeds. Returns the result and the number of comparisons.
-    async fn attempts(url: &str, succeeding: u32) -> (Result<(), String>, u32) {
+    async fn attempts(url: &str, succeeding: u32) -> (Result<(), Cause>, u32) {
         let count = Cell::new(0);
         let compare = || {
             count.set(count.get() + 1);
-            if count.get() == succeeding { Ok(()) } else { Err("they differ".to_owned()) }
+            if count.get() == succeeding {
+                Ok(())
+            } else {
+                Err(FaultKind::Setting.because("they differ"))
+            }
         };
         (compared(&TokioRuntime::new(), &[url], compare).await, count.get())
     }
@@ -77,7 +83,11 @@ mod tests {
         // An address without a port fails to resolve without a DNS query.
         assert_eq!(attempts("http://late", 3).await, (Ok(()), 3));
         for url in ["http://127.0.0.1:1", "unix:///run/etcd.sock"] {
-            assert_eq!(attempts(url, 3).await, (Err("they differ".to_owned()), 2), "{url}");
+            assert_eq!(
+                attempts(url, 3).await,
+                (Err(FaultKind::Setting.because("they differ")), 2),
+                "{url}"
+            );
         }
     }
 }

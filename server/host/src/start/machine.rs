@@ -89,11 +89,8 @@ pub trait Machine: Copy + Send + 'static {
     /// # Errors
     /// The archive cannot be read. A directory that does not exist may be an unmounted volume, so
     /// it is an error, too.
-    async fn list_archive(
-        self,
-        flags: &ArchiveFlags,
-        cluster: ClusterId,
-    ) -> Result<Catalog, String>;
+    async fn list_archive(self, flags: &ArchiveFlags, cluster: ClusterId)
+    -> Result<Catalog, Cause>;
 
     /// Tests that the new cluster `cluster` can write its archive, and lists the archives of all
     /// clusters at that URL. Call it within [`Machine::apart`].
@@ -104,7 +101,7 @@ pub trait Machine: Copy + Send + 'static {
         self,
         flags: &ArchiveFlags,
         cluster: ClusterId,
-    ) -> Result<Vec<(ClusterId, Catalog)>, String> {
+    ) -> Result<Vec<(ClusterId, Catalog)>, Cause> {
         Ok(vec![(cluster, self.list_archive(flags, cluster).await?)])
     }
 
@@ -208,7 +205,7 @@ impl Machine for RealMachine {
         self,
         flags: &ArchiveFlags,
         cluster: ClusterId,
-    ) -> Result<Catalog, String> {
+    ) -> Result<Catalog, Cause> {
         archive::survey(&flags.url, cluster).await
     }
 
@@ -216,7 +213,7 @@ impl Machine for RealMachine {
         self,
         flags: &ArchiveFlags,
         cluster: ClusterId,
-    ) -> Result<Vec<(ClusterId, Catalog)>, String> {
+    ) -> Result<Vec<(ClusterId, Catalog)>, Cause> {
         archive::probe(flags, cluster).await
     }
 
@@ -317,9 +314,7 @@ fn fit_to_volumes(
     boot.limits = volumes.limits(boot.limits.clone());
     if !Engine::exists(disk)? {
         let place = config.data_dir.display().to_string();
-        let refused =
-            |cause| Fault::of(FaultKind::Setting, "cannot start a new member", place, cause);
-        volumes.check_new(boot.wal).map_err(refused)?;
+        volumes.check_new(boot.wal).map_err(|why| why.at("cannot start a new member", place))?;
     }
     volumes.warn_of_risks(&boot.limits);
     Ok(())

@@ -41,8 +41,9 @@ pub(super) async fn run_with_help(
     {
         let own = config.clone();
         let (thread, answered) = supervisor::on_start_thread(move || {
-            let directory = RealDirectory::open(&own, RELEASE)
-                .map_err(|_| "the data directory cannot be opened again")?;
+            let directory = RealDirectory::open(&own, RELEASE).map_err(|_| {
+                FaultKind::Other.because("the data directory cannot be opened again")
+            })?;
             refill_log(directory.disk(), &flags)
         })?;
         let refilled = tokio::select! {
@@ -117,7 +118,10 @@ fn advice(kind: FaultKind, config: &Config, id: Option<MemberId>) -> Option<Stri
             "{replace}. `holdfast util snapshot restore` makes a data directory from a backup"
         ),
         FaultKind::NewerFormat
+        | FaultKind::DamagedSource
         | FaultKind::System(_)
+        | FaultKind::Connection
+        | FaultKind::Protocol
         | FaultKind::Setting
         | FaultKind::DirectoryChanged
         | FaultKind::Other => return None,

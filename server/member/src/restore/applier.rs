@@ -8,10 +8,10 @@ use holdfast_core::entry::command::Command;
 use holdfast_core::id::{Incarnation, MemberId, Position, RequestId};
 use holdfast_core::limits::Limits;
 use holdfast_core::machine::{self, Applied, Machine};
-use holdfast_core::store::Store;
+use holdfast_core::store::{Cause, Store};
 use holdfast_etcdfile::State;
 
-use super::{fault_of, text};
+use super::fault_of;
 
 pub struct Applier<'a, S> {
     at: Position,
@@ -33,18 +33,17 @@ impl<'a, S: Store> Applier<'a, S> {
 
     /// Applies a request. Returns whether it succeeded. A refused request changes nothing, as in
     /// the old cluster.
-    pub fn apply(&mut self, identity: Identity, op: Op) -> Result<bool, String> {
+    pub fn apply(&mut self, identity: Identity, op: Op) -> Result<bool, Cause> {
         // No client waits for an answer, so the id is empty.
         let id = RequestId { member: MemberId(0), incarnation: Incarnation(0), sequence: 0 };
         let command = Command::new(id, identity, op);
-        let done = self.machine.apply(self.at, &command, self.store, &mut self.applied);
-        done.map_err(text)?;
+        self.machine.apply(self.at, &command, self.store, &mut self.applied)?;
         fault_of(self.store)?;
         Ok(self.applied.result.is_ok())
     }
 
     /// Raises the alarms stored in the database, because they decide which later requests are refused.
-    pub fn raise_alarms(&mut self, state: &State) -> Result<(), String> {
+    pub fn raise_alarms(&mut self, state: &State) -> Result<(), Cause> {
         for alarm in &state.alarms {
             let kind = match alarm.kind {
                 1 => AlarmKind::NoSpace,
@@ -59,7 +58,7 @@ impl<'a, S: Store> Applier<'a, S> {
     }
 
     /// Clears all alarms, because they belong to the old cluster.
-    pub fn clear_alarms(&mut self) -> Result<(), String> {
+    pub fn clear_alarms(&mut self) -> Result<(), Cause> {
         for alarm in machine::alarms(&*self.store) {
             let clear = AlarmOp::Clear { member: alarm.member, kind: alarm.kind };
             self.apply(Identity::SYSTEM, Op::Alarm(clear))?;
@@ -68,7 +67,7 @@ impl<'a, S: Store> Applier<'a, S> {
     }
 
     /// Finishes the single log entry under which all requests were applied.
-    pub fn end(mut self) -> Result<(), String> {
+    pub fn end(mut self) -> Result<(), Cause> {
         self.machine.end_entry(self.at, self.store);
         fault_of(self.store)
     }

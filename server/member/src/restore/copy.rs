@@ -11,9 +11,9 @@ use holdfast_core::machine::{self};
 use holdfast_core::mvcc::Budget;
 use holdfast_core::mvcc::kept::Kept;
 use holdfast_core::mvcc::skipped::Skipped;
-use holdfast_core::store::{Store, View};
+use holdfast_core::store::{Cause, Store, View};
 
-use super::{NewState, Progress, REPORT_EACH, dump, fault_of, text};
+use super::{NewState, Progress, REPORT_EACH, damaged, dump, fault_of};
 
 /// Copies everything except alarms and members. Returns the number of key records.
 pub fn import(
@@ -21,7 +21,7 @@ pub fn import(
     new_state: &NewState<'_>,
     store: &mut dyn Store,
     progress: &mut Progress<'_>,
-) -> Result<u64, String> {
+) -> Result<u64, Cause> {
     let mark = from.mark();
     let (newest, compacted) = new_state.revisions(mark.revision.0, mark.compacted.0)?;
     let mut import = Import::new(store, new_state.at, new_state.members, compacted);
@@ -29,17 +29,16 @@ pub fn import(
     let mut kept =
         Kept::new(mark.compacted, mark.compacted, mark.revision).with_deletions().with_bump(from);
     let (mut count, mut failed) = (0, None);
-    let done = kept.each(from, &mut Budget::unbounded(), &mut |record| {
+    kept.each(from, &mut Budget::unbounded(), &mut |record| {
         let taken = import.record(store, record.at, record.tombstone, &record.kv);
-        failed = taken.and_then(|()| fault_of(store)).err();
+        failed = taken.map_err(damaged).and_then(|()| fault_of(store)).err();
         count += 1;
         if count % REPORT_EACH == 0 {
             let (at, all) = (record.at.main.0.unsigned_abs(), mark.revision.0.unsigned_abs());
             progress(at, all);
         }
         if failed.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-    });
-    done.map_err(text)?;
+    })?;
     failed.map_or(Ok(()), Err)?;
     import.end_of_records(store, newest);
     dump::take_tables(&mut import, store, from);

@@ -13,10 +13,10 @@ use holdfast_core::api::auth::{AuthState, Permission, PermissionType, Role, Secr
 use holdfast_core::id::{LeaseId, MemberId, RevSub, Revision};
 use holdfast_core::machine::import::Import;
 use holdfast_core::mvcc::skipped::Skipped;
-use holdfast_core::store::Store;
+use holdfast_core::store::{Cause, Store};
 use holdfast_etcdfile::{Database, State, database_bytes};
 
-use super::{NewState, Progress, REPORT_EACH, fault_of, text};
+use super::{NewState, Progress, REPORT_EACH, damaged, fault_of, unusable};
 
 /// Imports everything in the database except alarms and members. Returns the number of key records.
 pub fn import<S: ReadAt>(
@@ -25,8 +25,8 @@ pub fn import<S: ReadAt>(
     new_state: &NewState<'_>,
     store: &mut dyn Store,
     progress: &mut Progress<'_>,
-) -> Result<u64, String> {
-    let newest = database.newest_revision(state).map_err(text)?;
+) -> Result<u64, Cause> {
+    let newest = database.newest_revision(state).map_err(unusable)?;
     let compacted = state.scheduled_compaction.max(state.finished_compaction).unwrap_or(-1);
     let (newest, compacted) = new_state.revisions(newest, compacted)?;
     let mut import = Import::new(store, new_state.at, new_state.members, compacted);
@@ -34,15 +34,16 @@ pub fn import<S: ReadAt>(
     let skipped = state.skipped.iter().filter(|range| range.end <= newest.0);
     let skipped = skipped.map(|range| Revision(range.start)..Revision(range.end));
     import.skipped(store, Skipped(skipped.collect()));
-    let mut records = database.records(0).map_err(text)?;
+    let mut records = database.records(0).map_err(unusable)?;
     let (mut count, mut bytes) = (0, 0);
     let total = database_bytes(database.reader().file_bytes());
-    while let Some(record) = records.next_record().map_err(text)? {
+    while let Some(record) = records.next_record().map_err(unusable)? {
         let key = record.key;
-        let sub = u32::try_from(key.sub).map_err(|_| format!("{key} has too many changes"))?;
+        let sub =
+            u32::try_from(key.sub).map_err(|_| damaged(format!("{key} has too many changes")))?;
         let at = RevSub { main: Revision(key.main), sub };
         let taken = import.record(store, at, key.deleted, record.value);
-        taken.map_err(|why| format!("the record {key} is damaged: {why}"))?;
+        taken.map_err(|why| damaged(format!("the record {key} is damaged: {why}")))?;
         fault_of(store)?;
         count += 1;
         bytes += (record.value.len() + RECORD_BYTES) as u64;
@@ -65,7 +66,7 @@ pub fn import<S: ReadAt>(
 const RECORD_BYTES: usize = 33;
 
 /// Imports leases, users and roles.
-fn take_state(import: &mut Import, store: &mut dyn Store, state: &State) -> Result<(), String> {
+fn take_state(import: &mut Import, store: &mut dyn Store, state: &State) -> Result<(), Cause> {
     for lease in &state.leases {
         let left = [lease.noted_ttl, lease.remaining_ttl].into_iter().find(|left| *left > 0);
         import.lease(store, LeaseId(lease.id), lease.ttl, left);
@@ -92,9 +93,10 @@ pub fn permissions_of(role: &holdfast_etcdfile::Role) -> Vec<Permission> {
     permissions.collect()
 }
 
-fn name(bytes: &[u8]) -> Result<&str, String> {
-    str::from_utf8(bytes)
-        .map_err(|_| format!("the name {} of a user or role is no text", bytes.escape_ascii()))
+fn name(bytes: &[u8]) -> Result<&str, Cause> {
+    str::from_utf8(bytes).map_err(|_| {
+        damaged(format!("the name {} of a user or role is no text", bytes.escape_ascii()))
+    })
 }
 
 #[cfg(test)]

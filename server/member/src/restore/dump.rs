@@ -24,10 +24,10 @@ use holdfast_core::id::{RevSub, Revision};
 use holdfast_core::machine::import::Import;
 use holdfast_core::machine::{self};
 use holdfast_core::mvcc::memory_store::MemoryStore;
-use holdfast_core::store::{Batch, Change, Mark, Store, Table, View};
+use holdfast_core::store::{Batch, Cause, Change, FaultKind, Mark, Store, Table, View};
 use holdfast_etcdfile::database_bytes;
 
-use super::{NewState, Progress, REPORT_EACH, fault_of};
+use super::{NewState, Progress, REPORT_EACH, damaged, fault_of};
 
 const MAGIC: &[u8; 8] = b"HOLDFAST";
 const VERSION: u32 = 1;
@@ -47,14 +47,17 @@ pub(super) fn import(
     new_state: &NewState<'_>,
     store: &mut dyn Store,
     progress: &mut Progress<'_>,
-) -> Result<u64, String> {
-    let total = file.metadata().map_err(|error| error.to_string())?.len();
+) -> Result<u64, Cause> {
+    let total = file.metadata()?.len();
     let total = database_bytes(total);
     let mut input = Input { file: BufReader::with_capacity(1 << 20, file), at: 0, end: total };
     input.array::<{ MAGIC.len() }>()?;
     let version = u32::from_le_bytes(input.array()?);
     if version != VERSION {
-        return Err(format!("its format is {version}, and this program reads format {VERSION}"));
+        let kind =
+            if version > VERSION { FaultKind::NewerFormat } else { FaultKind::DamagedSource };
+        return Err(kind
+            .because(format!("its format is {version}, and this program reads format {VERSION}")));
     }
     input.array::<16>()?;
     let newest = i64::from_le_bytes(input.array()?);
@@ -64,7 +67,7 @@ pub(super) fn import(
     let (mut count, mut tables) = (0, Batch::new(Mark::EMPTY));
     loop {
         let place = input.at;
-        let damaged = |why: &str| format!("byte {place} is damaged: {why}");
+        let damaged = |why: &str| damaged(format!("byte {place} is damaged: {why}"));
         match input.array()? {
             [1] => {
                 let main = Revision(i64::from_le_bytes(input.array()?));
@@ -129,28 +132,31 @@ struct Input<'f> {
 }
 
 impl Input<'_> {
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], String> {
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], Cause> {
         let mut bytes = [0; N];
         self.fill(&mut bytes)?;
         Ok(bytes)
     }
 
-    fn bytes(&mut self, length: u32) -> Result<Vec<u8>, String> {
+    fn bytes(&mut self, length: u32) -> Result<Vec<u8>, Cause> {
         if length > LENGTH_MAX || u64::from(length) > self.end - self.at {
-            return Err(format!("byte {} is damaged: {length} bytes cannot follow it", self.at));
+            return Err(damaged(format!(
+                "byte {} is damaged: {length} bytes cannot follow it",
+                self.at
+            )));
         }
         let mut bytes = vec![0; length as usize];
         self.fill(&mut bytes)?;
         Ok(bytes)
     }
 
-    fn fill(&mut self, bytes: &mut [u8]) -> Result<(), String> {
+    fn fill(&mut self, bytes: &mut [u8]) -> Result<(), Cause> {
         if bytes.len() as u64 > self.end - self.at {
-            return Err(format!("the file is cut off at byte {}", self.end));
+            return Err(damaged(format!("the file is cut off at byte {}", self.end)));
         }
         self.file.read_exact(bytes).map_err(|error| match error.kind() {
-            ErrorKind::UnexpectedEof => format!("the file is cut off at byte {}", self.at),
-            _ => format!("cannot read at byte {}: {error}", self.at),
+            ErrorKind::UnexpectedEof => damaged(format!("the file is cut off at byte {}", self.at)),
+            _ => Cause::disk(format!("cannot read at byte {}", self.at), error),
         })?;
         self.at += bytes.len() as u64;
         Ok(())

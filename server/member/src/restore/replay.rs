@@ -25,15 +25,15 @@ use holdfast_core::id::{Index, LeaseId, Position, Revision};
 use holdfast_core::limits::Limits;
 use holdfast_core::machine;
 use holdfast_core::mvcc::skipped::Skipped;
-use holdfast_core::store::Store;
+use holdfast_core::store::{Cause, FaultKind, Store};
 use holdfast_etcdfile::State;
 
-use super::Progress;
 use super::applier::Applier;
+use super::{Progress, damaged};
 
 /// The log of an archive after a snapshot.
 pub struct Logs<'a> {
-    pub segment: &'a dyn Fn(&Object) -> Result<LogObject, String>,
+    pub segment: &'a dyn Fn(&Object) -> Result<LogObject, Cause>,
     /// The log objects, and the snapshot.
     pub plan: &'a Plan,
     pub until: Until,
@@ -54,7 +54,7 @@ impl Logs<'_> {
         let base = plan.base.name.end();
         if (state.consistent_index, state.term) != (base.at.index.0, base.at.term.0) {
             let why = format!("{}: its index and term do not match its name", plan.base.name);
-            return Err(why.into());
+            return Err(damaged(why).into());
         }
         let mut applier = Applier::new(limits, at, store);
         applier.raise_alarms(state)?;
@@ -63,7 +63,7 @@ impl Logs<'_> {
         let (mut done, total) = (0, plan.logs.iter().map(|log| log.bytes).sum());
         for log in &plan.logs {
             let is_reached = replay.apply(&read_log_object(log)?, &mut applier);
-            if is_reached.map_err(|why| format!("{}: {why}", log.name))? {
+            if is_reached.map_err(|why| why.under(log.name))? {
                 break;
             }
             done += log.bytes;
@@ -93,12 +93,19 @@ pub enum ReplayError {
     /// The cluster has skipped the wanted revision after a forced start.
     Skipped { wanted: Revision },
     /// A log object is damaged, there is a gap, or the disk has failed.
-    Other(String),
+    Other(Cause),
 }
 
-impl From<String> for ReplayError {
-    fn from(why: String) -> ReplayError {
+impl From<Cause> for ReplayError {
+    fn from(why: Cause) -> ReplayError {
         ReplayError::Other(why)
+    }
+}
+
+impl ReplayError {
+    /// A revision that the archive lacks counts as a wrong setting.
+    pub fn kind(&self) -> FaultKind {
+        if let ReplayError::Other(why) = self { why.kind } else { FaultKind::Setting }
     }
 }
 
@@ -111,7 +118,7 @@ impl fmt::Display for ReplayError {
             ReplayError::Skipped { wanted } => {
                 write!(f, "a forced start has skipped revision {}", wanted.0)
             }
-            ReplayError::Other(why) => f.write_str(why),
+            ReplayError::Other(why) => why.fmt(f),
         }
     }
 }
@@ -170,16 +177,16 @@ impl LogReplay {
         &mut self,
         log_object: &LogObject,
         applier: &mut Applier<'_, impl Store>,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, Cause> {
         let (mut before, joint) = (log_object.before, self.last);
         for dated in &log_object.entries {
             let at = dated.entry.at;
             if at.index > self.last.index {
                 if before != self.last {
                     let (has, last) = (before, self.last);
-                    return Err(format!(
+                    return Err(damaged(format!(
                         "it follows entry {has}, but the restored log ends with entry {last}"
-                    ));
+                    )));
                 }
                 if self.is_reached(dated, applier.store()) {
                     return Ok(true);
@@ -197,7 +204,7 @@ impl LogReplay {
                 // is the time at which the entry was applied.
                 self.time = Some(codec::time_of(&dated.entry.data).map_or(dated.time, Time));
                 let applied = self.apply_entry(dated, applier);
-                if applied.map_err(|why| format!("entry {at} cannot be applied: {why}"))? {
+                if applied.map_err(|why| why.under(format!("entry {at} cannot be applied")))? {
                     return Ok(true);
                 }
             }
@@ -206,7 +213,7 @@ impl LogReplay {
         Ok(false)
     }
 
-    fn found_other_history(&mut self, store: &impl Store) -> Result<(), String> {
+    fn found_other_history(&mut self, store: &impl Store) -> Result<(), Cause> {
         self.forked_after.get_or_insert(store.mark().revision);
         if self.is_strict { Err(other_history(store)) } else { Ok(()) }
     }
@@ -226,14 +233,14 @@ impl LogReplay {
         &mut self,
         dated: &Dated,
         applier: &mut Applier<'_, impl Store>,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, Cause> {
         let entry = &dated.entry;
         // Entries of the other kinds change members.
         if entry.kind != EntryKind::Normal || entry.data.is_empty() {
             return Ok(false);
         }
         self.chain.iter_mut().for_each(|chain| chain.push(entry));
-        for command in codec::decode_entry(&entry.data).map_err(|error| error.to_string())? {
+        for command in codec::decode_entry(&entry.data).map_err(damaged)? {
             if let Until::Revision(revision) = self.until
                 && applier.store().mark().revision >= revision
             {
@@ -290,11 +297,11 @@ impl LogReplay {
 }
 
 /// The error for entries that do not continue the state in `store`.
-fn other_history(store: &impl Store) -> String {
-    format!(
+fn other_history(store: &impl Store) -> Cause {
+    damaged(format!(
         "it belongs to another history than the entries before it, as after a rollback of a disk. \
          Restore with --to-revision {} or an earlier one. With --skip-hash-check, a restore mixes \
          both histories",
         store.mark().revision.0
-    )
+    ))
 }

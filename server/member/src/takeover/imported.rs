@@ -19,13 +19,13 @@ use holdfast_core::api::response::{Alarm, AlarmKind, Member};
 use holdfast_core::id::{MemberId, Position, Term};
 use holdfast_core::machine::takeover::MixedParts;
 use holdfast_core::message::{SnapshotMeta, Transfer};
-use holdfast_core::store::{Batch, Store, View};
+use holdfast_core::store::{Batch, Cause, FaultKind, Store, View};
 use holdfast_core::takeover::{self, Mixed, Release};
 use holdfast_etcdfile::{Database, ReadAt, State};
 use holdfast_storage::disk::{Disk, FileName};
 use holdfast_storage::engine::Import;
 
-use crate::restore::{NewState, database};
+use crate::restore::{NewState, damaged, database, unusable};
 
 /// The bytes of a chunk: whole disk blocks.
 const CHUNK_BYTES: u64 = 2 << 20;
@@ -51,9 +51,9 @@ impl Imported {
         file: &impl ReadAt,
         mut store: Import,
         disk: Arc<dyn Disk>,
-    ) -> Result<Imported, String> {
-        let database = Database::open(file).map_err(|error| error.to_string())?;
-        let mut content = database.state().map_err(|error| error.to_string())?;
+    ) -> Result<Imported, Cause> {
+        let database = Database::open(file).map_err(unusable)?;
+        let mut content = database.state().map_err(unusable)?;
         // The etcds serve these revisions, and this member must answer as they do.
         content.skipped.clear();
         let (meta, members) = described(message, &content)?;
@@ -72,8 +72,8 @@ impl Imported {
             .filter(|id| meta.learners.contains(id))
             .for_each(|id| labels.push(takeover::mislabel(id)));
         store.absorb(&mut labels);
-        store.finish(meta.clone()).map_err(|fault| fault.to_string())?;
-        let files = Import::offered_files(&*disk)?;
+        store.finish(meta.clone())?;
+        let files = Import::offered_files(&*disk).map_err(|why| FaultKind::Other.because(why))?;
         Ok(Imported { disk, meta, term: Term(message.term), files })
     }
 
@@ -95,13 +95,13 @@ impl Imported {
     }
 
     /// Reads the chunk that the member has asked for. `None` at the end of a file.
-    pub fn chunk(&self, number: u64, file: u32, offset: u64) -> Result<Option<Transfer>, String> {
+    pub fn chunk(&self, number: u64, file: u32, offset: u64) -> Result<Option<Transfer>, Cause> {
         let Some((name, len)) = self.files.get(file as usize).filter(|(_, len)| offset < *len)
         else {
             return Ok(None);
         };
         let mut data = vec![0; (len - offset).min(CHUNK_BYTES) as usize];
-        self.disk.read(name, offset, &mut data).map_err(|error| format!("{name}: {error}"))?;
+        self.disk.read(name, offset, &mut data).map_err(|error| Cause::disk(name, error))?;
         Ok(Some(Transfer::Chunk { number, file, offset, data: data.into() }))
     }
 }
@@ -111,17 +111,17 @@ impl Imported {
 fn described(
     message: &raftpb::Message,
     content: &State,
-) -> Result<(SnapshotMeta, Vec<Member>), String> {
+) -> Result<(SnapshotMeta, Vec<Member>), Cause> {
     let metadata = message.snapshot.as_ref().and_then(|snapshot| snapshot.metadata.clone());
     let raftpb::Metadata { members, index, term } =
-        metadata.ok_or("its message describes no snapshot")?;
+        metadata.ok_or_else(|| damaged("its message describes no snapshot"))?;
     let is_sound =
         index > 0 && (1..=message.term).contains(&term) && index.max(message.term) < 1 << 62;
     if !is_sound || content.consistent_index > index {
-        return Err(format!(
+        return Err(damaged(format!(
             "its database ends with entry {}, and its message names {index}@{term}",
             content.consistent_index
-        ));
+        )));
     }
     let raftpb::ConfState { voters, learners } = members.unwrap_or_default();
     let sorted = |mut ids: Vec<u64>| {
@@ -137,7 +137,7 @@ fn described(
         && listed.is_sorted_by(|a, b| a < b)
         && !listed.contains(&MemberId(0));
     if counted != listed || !is_valid {
-        return Err("its database lists other members than its message".into());
+        return Err(damaged("its database lists other members than its message"));
     }
     // Before etcd 3.6.12, updating a learner's URLs marks it as a voter in the database. So the
     // message decides who is a learner.

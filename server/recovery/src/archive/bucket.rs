@@ -19,6 +19,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
+use holdfast_core::store::Cause;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
@@ -29,6 +30,7 @@ use object_store::{
 
 use super::s3_transport::proxy::Proxies;
 use super::s3_transport::{Client, Network, Service};
+use crate::datadir::cause::unfit;
 use credentials::Checked;
 pub use settings::Settings;
 use uploads::Uploads;
@@ -62,7 +64,7 @@ impl Bucket {
     ///
     /// # Errors
     /// A variable or the name cannot be used.
-    pub fn open(name: &str, settings: &Settings, stall: Duration) -> Result<Bucket, String> {
+    pub fn open(name: &str, settings: &Settings, stall: Duration) -> Result<Bucket, Cause> {
         let retry =
             RetryConfig { max_retries: 3, retry_timeout: REPEAT_WITHIN, ..RetryConfig::default() };
         let builder = settings.builder(name)?.with_retry(retry);
@@ -79,14 +81,15 @@ impl Bucket {
         let token_file = settings.path("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE");
         let first =
             builder.clone().with_http_connector(client(Service::Credentials { token_file }));
-        let source = first.build().map_err(|error| cause(&error))?.credentials().clone();
+        let source = first.build().map_err(|error| unfit(cause(&error)))?.credentials().clone();
         let has = |key| builder.get_config_value(&key).is_some();
         let identity_file = settings.path("AWS_WEB_IDENTITY_TOKEN_FILE");
         let identity_file = identity_file.filter(|_| has(Key::RoleArn) && !has(Key::AccessKeyId));
         let is_express = settings::is_on(&builder, Key::S3Express);
         let builder = builder.with_credentials(Arc::new(Checked { source, identity_file }));
         let builder = builder.with_http_connector(client(Service::Store));
-        let build = |builder: AmazonS3Builder| builder.build().map_err(|error| cause(&error));
+        let build =
+            |builder: AmazonS3Builder| builder.build().map_err(|error| unfit(cause(&error)));
         let summing = build(builder.clone().with_checksum_algorithm(Checksum::SHA256))?;
         let store = build(builder)?;
         Ok(Bucket { uploads: Uploads::new(store.clone(), summing), store, is_express, stall })

@@ -16,7 +16,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use age::stream::StreamWriter;
 use age::x25519::{Identity, Recipient};
 use age::{DecryptError, Decryptor, Encryptor};
+use holdfast_core::store::Cause;
 use sha2::{Digest, Sha256};
+
+use crate::datadir::cause::unfit;
 
 pub const ENDING: &str = ".age";
 
@@ -37,7 +40,7 @@ impl PublicKeys {
     ///
     /// # Errors
     /// The file cannot be read, has no key, or has a line that is not a key.
-    pub fn read(path: &Path) -> Result<PublicKeys, String> {
+    pub fn read(path: &Path) -> Result<PublicKeys, Cause> {
         let keys = keys(path, "age1...", |line| {
             // age-keygen prints the key with this prefix.
             let line = line.strip_prefix("Public key:").unwrap_or(line).trim();
@@ -60,7 +63,7 @@ impl SecretKeys {
     ///
     /// # Errors
     /// The file cannot be read, has no secret key, or has a line that is not a secret key.
-    pub fn read(path: &Path) -> Result<SecretKeys, String> {
+    pub fn read(path: &Path) -> Result<SecretKeys, Cause> {
         keys(path, "AGE-SECRET-KEY-1...", |line| line.parse().ok()).map(SecretKeys)
     }
 
@@ -76,24 +79,28 @@ impl SecretKeys {
             DecryptError::NoMatchingKeys => {
                 io::Error::new(io::ErrorKind::PermissionDenied, OTHER_KEYS)
             }
+            // An error of the store keeps its cause.
+            DecryptError::Io(error) if error.kind() == io::ErrorKind::Other => error,
             error => io::Error::new(io::ErrorKind::InvalidData, error.to_string()),
         })
     }
 }
 
-fn keys<K>(path: &Path, form: &str, key: impl Fn(&str) -> Option<K>) -> Result<Vec<K>, String> {
+fn keys<K>(path: &Path, form: &str, key: impl Fn(&str) -> Option<K>) -> Result<Vec<K>, Cause> {
     let place = holdfast_tls::secrets::file(path);
-    let text = fs::read_to_string(path).map_err(|error| format!("cannot read {place}: {error}"))?;
+    let text = fs::read_to_string(path)
+        .map_err(|error| Cause::disk(format!("cannot read {place}"), error))?;
     // Some editors begin a file with a byte order mark.
     let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim).zip(1..);
     let mut keys = Vec::new();
     for (line, number) in lines.filter(|(line, _)| !line.is_empty() && !line.starts_with('#')) {
-        let key = key(line)
-            .ok_or_else(|| format!("line {number} of {place} is not a key: expected {form}"));
+        let key = key(line).ok_or_else(|| {
+            unfit(format!("line {number} of {place} is not a key: expected {form}"))
+        });
         keys.push(key?);
     }
     match keys.is_empty() {
-        true => Err(format!("{place} has no key: make one with age-keygen")),
+        true => Err(unfit(format!("{place} has no key: make one with age-keygen"))),
         false => Ok(keys),
     }
 }
@@ -194,10 +201,10 @@ mod tests {
         }
         let refused = SecretKeys::read(&public).err().expect("it has no secret key");
         assert!(
-            refused.starts_with("line 1 of") && refused.contains("AGE-SECRET-KEY-1"),
+            refused.text.starts_with("line 1 of") && refused.text.contains("AGE-SECRET-KEY-1"),
             "{refused}"
         );
         fs::write(&public, "# nothing\n").expect("is written");
-        assert!(PublicKeys::read(&public).is_err_and(|why| why.contains("has no key")));
+        assert!(PublicKeys::read(&public).is_err_and(|why| why.text.contains("has no key")));
     }
 }

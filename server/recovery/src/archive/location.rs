@@ -15,8 +15,8 @@
 //! `AWS_ENDPOINT_URL` and the others.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
+use std::{fmt, io};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
@@ -25,6 +25,7 @@ use holdfast_archive::inventory::Object;
 use holdfast_archive::name::{BASES, Content, LOGS, Name, Owner, Timeline};
 use holdfast_archive::time::Time;
 use holdfast_core::id::{ClusterId, Index};
+use holdfast_core::store::{Cause, FaultKind, SystemError};
 use holdfast_settings::archive_url::{Kind, kind};
 use object_store::buffered::BufWriter;
 use object_store::path::Path as ObjectPath;
@@ -33,6 +34,7 @@ use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
 use super::bucket::{self, Bucket, STALL, Settings};
 use super::directory::Directory;
 use super::keys::ENDING;
+use crate::datadir::cause::{failed, unfit};
 
 mod survey;
 
@@ -93,18 +95,20 @@ impl ArchiveLocation {
     ///
     /// # Errors
     /// The URL is wrong, or there is no such directory.
-    pub fn open(url: &str) -> Result<ArchiveLocation, String> {
-        let (store, folder): (Arc<dyn ObjectStore>, _) = match kind(url)? {
+    pub fn open(url: &str) -> Result<ArchiveLocation, Cause> {
+        let (store, folder): (Arc<dyn ObjectStore>, _) = match kind(url).map_err(unfit)? {
             Kind::Directory(path) => {
-                let refused = |error| format!("cannot use {}: {error}", path.display());
+                let refused = |error| failed("use", path, &error);
                 (Arc::new(Directory::open(path).map_err(refused)?), "")
             }
             Kind::Bucket(bucket, folder) => {
                 if folder.len() > KEY_BYTES_MAX {
-                    return Err(format!("cannot use {url}: the name of the folder is too long"));
+                    return Err(unfit(format!(
+                        "cannot use {url}: the name of the folder is too long"
+                    )));
                 }
                 let store = Bucket::open(bucket, &Settings::new(std::env::vars_os()), STALL);
-                (Arc::new(store.map_err(|why| format!("cannot use {url}: {why}"))?), folder)
+                (Arc::new(store.map_err(|why| why.under(format!("cannot use {url}")))?), folder)
             }
         };
         Ok(ArchiveLocation { store, folder: ObjectPath::from(folder), url: url.into() })
@@ -112,7 +116,7 @@ impl ArchiveLocation {
 
     /// The clusters that have an archive at this URL. The URL may also name the folder of one
     /// cluster.
-    pub async fn clusters(&self) -> Result<Vec<(ClusterId, Folder)>, String> {
+    pub async fn clusters(&self) -> Result<Vec<(ClusterId, Folder)>, Cause> {
         let listed = self.store.list_with_delimiter(Some(&self.folder)).await;
         let listed = listed.map_err(|error| self.failed(&error))?;
         let cluster = |path: &ObjectPath| {
@@ -133,7 +137,7 @@ impl ArchiveLocation {
     }
 
     /// Writes an empty object, and removes it.
-    pub(super) async fn test_write(&self) -> Result<(), String> {
+    pub(super) async fn test_write(&self) -> Result<(), Cause> {
         let path = self.folder.clone().join("write-test");
         self.store.put(&path, Bytes::new().into()).await.map_err(|error| self.failed(&error))?;
         // An archive also works in a store that refuses deletes, and its readers ignore the object.
@@ -155,10 +159,10 @@ impl ArchiveLocation {
         Folder { place: self.clone(), path }
     }
 
-    fn failed(&self, error: &object_store::Error) -> String {
+    fn failed(&self, error: &object_store::Error) -> Cause {
         match kind(&self.url) {
-            Ok(Kind::Bucket(..)) => format!("{}: {}", self.url, bucket::cause(error)),
-            _ => format!("{}: {error}", self.url),
+            Ok(Kind::Bucket(..)) => kind_of(error).because(bucket::cause(error)).under(&self.url),
+            _ => of_store(error).under(&self.url),
         }
     }
 }
@@ -172,7 +176,7 @@ pub struct Folder {
 
 impl Folder {
     /// Whether any cluster at this URL encrypts its archive.
-    pub(super) async fn is_url_encrypted(&self) -> Result<bool, String> {
+    pub(super) async fn is_url_encrypted(&self) -> Result<bool, Cause> {
         for (_, folder) in self.place.clusters().await? {
             if folder.survey(None).await?.is_encrypted() {
                 return Ok(true);
@@ -182,7 +186,7 @@ impl Folder {
     }
 
     /// Lists all objects, or only one timeline's log objects that end after an index (`after`).
-    pub async fn list(&self, after: Option<(Timeline, Index)>) -> Result<Contents, String> {
+    pub async fn list(&self, after: Option<(Timeline, Index)>) -> Result<Contents, Cause> {
         let store = &self.place.store;
         let listed = match after {
             None => store.list(Some(&self.path)),
@@ -196,7 +200,7 @@ impl Folder {
         Ok(contents)
     }
 
-    async fn collect(&self, mut listed: Listed, contents: &mut Contents) -> Result<(), String> {
+    async fn collect(&self, mut listed: Listed, contents: &mut Contents) -> Result<(), Cause> {
         while let Some(meta) = listed.next().await {
             let meta = meta.map_err(|error| self.place.failed(&error))?;
             let name = self.name_of(&meta.location);
@@ -231,7 +235,7 @@ impl Folder {
     ///
     /// # Errors
     /// An object was not written.
-    pub async fn sign(&self, owners: &[Owner]) -> Result<(), String> {
+    pub async fn sign(&self, owners: &[Owner]) -> Result<(), Cause> {
         for owner in owners {
             let written =
                 self.place.store.put(&self.at(&owner.to_string()), Bytes::new().into()).await;
@@ -244,7 +248,7 @@ impl Folder {
     ///
     /// # Errors
     /// It was not written, or it is not known whether it was.
-    pub async fn put(&self, name: &Name, content: Bytes, is_encrypted: bool) -> Result<(), String> {
+    pub async fn put(&self, name: &Name, content: Bytes, is_encrypted: bool) -> Result<(), Cause> {
         let written = self.place.store.put(&self.object(name, is_encrypted), content.into()).await;
         written.map(drop).map_err(|error| self.place.failed(&error))
     }
@@ -256,7 +260,7 @@ impl Folder {
     }
 
     /// Removes objects. An object that does not exist is not an error.
-    pub async fn remove(&self, names: &[Name]) -> Result<(), String> {
+    pub async fn remove(&self, names: &[Name]) -> Result<(), Cause> {
         let paths: Vec<_> = names
             .iter()
             .flat_map(|name| [false, true].map(|is_encrypted| Ok(self.object(name, is_encrypted))))
@@ -279,13 +283,25 @@ impl Folder {
     pub async fn read(
         &self,
         found: &Found,
-    ) -> Result<impl futures_util::Stream<Item = Result<Bytes, String>> + Unpin + use<>, String>
-    {
+    ) -> Result<impl futures_util::Stream<Item = Result<Bytes, Cause>> + Unpin + use<>, Cause> {
         let failed = format!("{}: {found}", self.place.url);
         let content = self.place.store.get(&found.path).await;
-        let content = content.map_err(|error| format!("{failed}: {error}"))?;
-        Ok(content.into_stream().map_err(move |error| format!("{failed}: {error}")))
+        let content = content.map_err(|error| of_store(error).under(&failed))?;
+        Ok(content.into_stream().map_err(move |error| of_store(error).under(&failed)))
     }
+}
+
+/// Converts an error of the store.
+pub(super) fn of_store(error: impl std::error::Error) -> Cause {
+    kind_of(&error).because(error)
+}
+
+/// Searches the sources of `error` for an error of the system. A refusal of S3 has none.
+fn kind_of(error: &dyn std::error::Error) -> FaultKind {
+    let sources = std::iter::successors(error.source(), |&error| error.source());
+    let mut errors = sources.filter_map(|error| error.downcast_ref::<io::Error>());
+    let found = errors.find(|error| error.kind() != io::ErrorKind::Other);
+    found.map_or(FaultKind::Other, |error| FaultKind::System(SystemError::of(error)))
 }
 
 /// The longest key that S3 allows.

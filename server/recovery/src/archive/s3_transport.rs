@@ -9,6 +9,7 @@
 //!  3. Trusted certificates are read again after a failed handshake, so a mended file takes effect
 //!     without a restart.
 
+use std::error::Error;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -17,6 +18,7 @@ use std::{fmt, io};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt};
+use holdfast_core::store::Cause;
 use holdfast_http::client as http1;
 use holdfast_net::runtime::dial;
 use holdfast_net::runtime::tokio_runtime::prepared;
@@ -42,6 +44,8 @@ use tokio::time::timeout;
 use answers::Asked;
 use progress::{Meter, Metered};
 use proxy::{Proxies, Proxy};
+
+use crate::datadir::cause::unfit;
 
 mod answers;
 #[cfg(feature = "test-aids")]
@@ -114,7 +118,7 @@ impl HttpService for Client {
             // The S3 client adds 1 to the last offset, which would overflow for `u64::MAX`.
             let range = head.headers.get(CONTENT_RANGE).and_then(|range| range.to_str().ok());
             if range.is_some_and(|range| range.contains(&u64::MAX.to_string())) {
-                return Err(refused("the answer has an impossible Content-Range".to_owned()));
+                return Err(refused("the answer has an impossible Content-Range"));
             }
             let body = StreamBody::new(body.parts().map_ok(Frame::data));
             return Ok(Response::from_parts(head, HttpResponseBody::new(body)));
@@ -126,15 +130,16 @@ impl HttpService for Client {
 
 impl Client {
     /// Adds the token of a pod. It is read for each request, because Kubernetes replaces it.
-    fn authorize(&self, request: &mut HttpRequest) -> Result<(), String> {
+    fn authorize(&self, request: &mut HttpRequest) -> Result<(), Cause> {
         let Service::Credentials { token_file: Some(path) } = &self.service else { return Ok(()) };
         if !request.headers().contains_key(AUTHORIZATION) {
             return Ok(());
         }
         let place = format!("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE {}", secrets::file(path));
-        let token = std::fs::read(path).map_err(|error| format!("{place}: {error}"))?;
+        let token = std::fs::read(path).map_err(|error| Cause::disk(&place, error))?;
         let token = HeaderValue::from_bytes(token.trim_ascii());
-        let token = token.map_err(|_| format!("{place}: it must hold one line with the token"))?;
+        let token =
+            token.map_err(|_| unfit(format!("{place}: it must hold one line with the token")))?;
         request.headers_mut().insert(AUTHORIZATION, token);
         Ok(())
     }
@@ -146,7 +151,7 @@ impl Network {
     }
 
     /// Checks the variables that requests to `endpoint` need. Sends nothing.
-    pub fn check(&self, endpoint: &Uri) -> Result<(), String> {
+    pub fn check(&self, endpoint: &Uri) -> Result<(), Cause> {
         self.proxies.of(endpoint)?;
         if is_secure(endpoint) { self.trust().map(drop) } else { Ok(()) }
     }
@@ -163,7 +168,7 @@ impl Network {
             let why = format!("{}{error}", through.unwrap_or_default());
             HttpError::new(HttpErrorKind::Connect, io::Error::other(why))
         })?;
-        address(&mut request, proxy).map_err(|error| refused(error.to_string()))?;
+        address(&mut request, proxy).map_err(refused)?;
         let mut connection =
             http1::Client::open(Box::new(stream), JoinSet::spawn).await.map_err(interrupted)?;
         let answer = meter.while_sending(connection.send(request.map(http1::boxed))).await;
@@ -213,16 +218,17 @@ impl Network {
         secured.map(MaybeTls::Tls)
     }
 
-    fn trust(&self) -> Result<Arc<ClientConfig>, String> {
+    fn trust(&self) -> Result<Arc<ClientConfig>, Cause> {
         let trusted = match &self.ca_bundle {
             Some(path) => {
-                let found = files::certificates(path, "AWS_CA_BUNDLE").map_err(|why| why.text)?;
-                Trusted::from(&found, "AWS_CA_BUNDLE").map_err(|why| why.text)?
+                Trusted::from(&files::certificates(path, "AWS_CA_BUNDLE")?, "AWS_CA_BUNDLE")?
             }
-            None => Trusted::by_the_system().map_err(|why| format!("{why} in AWS_CA_BUNDLE"))?,
+            None => {
+                Trusted::by_the_system().map_err(|why| unfit(format!("{why} in AWS_CA_BUNDLE")))?
+            }
         };
         let config = client(Trust::These(trusted), None, &Protocol::default());
-        let mut config = config.map_err(|error| error.to_string())?;
+        let mut config = config.map_err(unfit)?;
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         Ok(Arc::new(config))
     }
@@ -292,7 +298,7 @@ fn address_of(uri: &Uri) -> String {
 }
 
 /// An error after which the S3 client does not repeat the request.
-fn refused(why: String) -> HttpError {
+fn refused(why: impl Into<Box<dyn Error + Send + Sync>>) -> HttpError {
     HttpError::new(HttpErrorKind::Unknown, io::Error::other(why))
 }
 

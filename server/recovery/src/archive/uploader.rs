@@ -27,6 +27,7 @@ use holdfast_archive::name::{Name, Timeline};
 use holdfast_archive::time::Time;
 use holdfast_core::id::Index;
 use holdfast_core::mvcc::Budget;
+use holdfast_core::store::{Cause, FaultKind};
 use holdfast_member::archive::ArchiveStore;
 use holdfast_member::backup::making::Making;
 use holdfast_member::edge::ThreadWake;
@@ -41,7 +42,8 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tracing::{info, warn};
 
 use super::keys::{PublicKeys, Sealing};
-use super::location::Folder;
+use super::location::{Folder, of_store};
+use crate::datadir::cause::unfit;
 
 pub(super) const NO_KEYS: &str = "the archive is encrypted, and this member has no keys: start it \
     with --archive-keys. An archive without encryption needs another --archive-url";
@@ -88,7 +90,7 @@ pub struct Uploader {
 impl Uploader {
     /// Starts the thread. It calls `open` until that succeeds, and calls `wake` after each order.
     pub fn start(
-        open: impl Fn() -> Result<Folder, String> + Send + 'static,
+        open: impl Fn() -> Result<Folder, Cause> + Send + 'static,
         keys: Option<PublicKeys>,
         wake: ThreadWake,
     ) -> io::Result<Uploader> {
@@ -132,7 +134,7 @@ impl Uploader {
 
 /// Opens the archive, however long that takes. Meanwhile the member serves clients.
 async fn wait_for(
-    open: impl Fn() -> Result<Folder, String>,
+    open: impl Fn() -> Result<Folder, Cause>,
     last_error: &LastError,
     wake: &ThreadWake,
 ) -> Folder {
@@ -142,10 +144,10 @@ async fn wait_for(
             Ok(folder) => return folder,
             Err(error) => error,
         };
-        last_error.set(&error);
+        last_error.set(&error.text);
         wake();
         if !is_told {
-            warn!(error, "the archive cannot be reached yet");
+            warn!(error = error.text, "the archive cannot be reached yet");
         }
         is_told = true;
         tokio::time::sleep(RETRY).await;
@@ -264,12 +266,12 @@ impl Work {
         }
     }
 
-    fn check_keys(&self) -> Result<(), String> {
-        if self.lacks_keys.load(Ordering::Relaxed) { Err(NO_KEYS.to_owned()) } else { Ok(()) }
+    fn check_keys(&self) -> Result<(), Cause> {
+        if self.lacks_keys.load(Ordering::Relaxed) { Err(unfit(NO_KEYS)) } else { Ok(()) }
     }
 
     /// Removes the objects that a new one replaces, if that one was written.
-    async fn replace(&self, written: Result<u64, String>, replaced: &[Name]) -> Vec<Done> {
+    async fn replace(&self, written: Result<u64, Cause>, replaced: &[Name]) -> Vec<Done> {
         let written = self.reported(Topic::Writes, written);
         let is_left = written.is_ok()
             && !replaced.is_empty()
@@ -277,7 +279,7 @@ impl Work {
         [Done::Written(written)].into_iter().chain(is_left.then_some(Done::Left)).collect()
     }
 
-    async fn write(&self, name: &Name, content: Bytes) -> Result<u64, String> {
+    async fn write(&self, name: &Name, content: Bytes) -> Result<u64, Cause> {
         self.check_keys()?;
         let mut sealing = Sealing::begin(self.keys.as_ref());
         let content = [sealing.add(content), sealing.end()].concat();
@@ -286,7 +288,7 @@ impl Work {
         Ok(bytes)
     }
 
-    async fn save(&self, name: &Name, state: Snapshot) -> Result<u64, String> {
+    async fn save(&self, name: &Name, state: Snapshot) -> Result<u64, Cause> {
         self.check_keys()?;
         // Check first that the store is reachable, so that the member's data is not read in vain.
         self.folder.list(Some((name.timeline, name.end().at.index))).await?;
@@ -300,14 +302,15 @@ impl Work {
             }
         };
         // After the shutdown has begun, the writer takes no more data, and cannot be aborted.
-        writer.shutdown().await.map_err(|error| error.to_string())?;
+        writer.shutdown().await.map_err(of_store)?;
         info!(%name, bytes, "wrote a snapshot to the archive");
         Ok(bytes)
     }
 
     /// Streams the snapshot to `writer` while it is generated.
-    async fn make(&self, state: Snapshot, writer: &mut BufWriter) -> Result<u64, String> {
-        let unreadable = |_| "this member cannot read its own data".to_owned();
+    async fn make(&self, state: Snapshot, writer: &mut BufWriter) -> Result<u64, Cause> {
+        let unreadable =
+            |_| FaultKind::Unreadable(None).because("this member cannot read its own data");
         let mut making = Making::new(state).map_err(unreadable)?.with_patience(REPAIR_PATIENCE);
         let mut sealing = Sealing::begin(self.keys.as_ref());
         let (mut bytes, clock) = (0, TokioRuntime::new());
@@ -330,16 +333,16 @@ impl Work {
         Ok(bytes)
     }
 
-    async fn store(&self, writer: &mut BufWriter, part: Bytes) -> Result<u64, String> {
+    async fn store(&self, writer: &mut BufWriter, part: Bytes) -> Result<u64, Cause> {
         let bytes = part.len() as u64;
         if bytes > 0 {
-            writer.put(part).await.map_err(|error| error.to_string())?;
+            writer.put(part).await.map_err(of_store)?;
         }
         Ok(bytes)
     }
 
     /// Reports the first failure, and the first success after it (law 2).
-    fn reported<T>(&self, topic: Topic, result: Result<T, String>) -> Result<T, ()> {
+    fn reported<T>(&self, topic: Topic, result: Result<T, Cause>) -> Result<T, ()> {
         let failed = self.fails[topic as usize].swap(result.is_err(), Ordering::Relaxed);
         let (failure, recovery) = match topic {
             Topic::Listings => (
@@ -357,10 +360,10 @@ impl Work {
             ),
         };
         match &result {
-            Err(error) if !failed => warn!(error, "{failure}"),
+            Err(error) if !failed => warn!(error = error.text, "{failure}"),
             Ok(_) if failed => info!("{recovery}"),
             _ => {}
         }
-        result.map_err(|error| self.last_error.set(&error))
+        result.map_err(|error| self.last_error.set(&error.text))
     }
 }

@@ -9,25 +9,26 @@
 use std::path::Path;
 use std::{fmt, io};
 
-use holdfast_core::store::{Cause, FaultKind, SystemError};
+use holdfast_core::store::{Cause, FaultKind};
 use holdfast_storage::disk::advice;
 
 /// The error for an `action` on `path` that the OS has refused.
 pub(crate) fn failed(action: &str, path: &Path, error: &io::Error) -> Cause {
-    let kind = FaultKind::Disk(SystemError::of(error));
-    kind.because(format_args!("cannot {action} {}: {error}", path.display()))
+    Cause::disk(format_args!("cannot {action} {}", path.display()), error)
 }
 
-/// The error for flags that do not match the files. The text says what to do.
+/// The error for settings that are wrong, or do not match the files. The text says what to do.
 pub(crate) fn unfit(text: impl fmt::Display) -> Cause {
     FaultKind::Setting.because(text)
 }
 
-/// The error's text with advice for the directory `place`, for callers that show only text.
-pub(crate) fn advised(cause: Cause, place: &Path) -> String {
+/// Appends advice for the directory `place`. For the tools only, because a start appends its own.
+pub(crate) fn advised(cause: Cause, place: &Path) -> Cause {
     match cause.kind {
-        FaultKind::Disk(error) => format!("{cause}. {}", advice(error, &place.display())),
-        _ => cause.text,
+        FaultKind::Disk(error) => {
+            cause.kind.because(format!("{cause}. {}", advice(error, &place.display())))
+        }
+        _ => cause,
     }
 }
 
@@ -45,10 +46,10 @@ mod tests {
             (Errno::NOSPC, "Free some space"),
             (Errno::ACCESS, "permissions"),
         ] {
-            let text = advised(failed("make", place, &number.into()), place);
+            let text = advised(failed("make", place, &number.into()), place).text;
             assert!(text.contains(wanted), "{text}");
             assert_eq!(text.contains("permissions"), number == Errno::ACCESS, "{text}");
         }
-        assert_eq!(advised(unfit("choose another"), place), "choose another");
+        assert_eq!(advised(unfit("choose another"), place), unfit("choose another"));
     }
 }

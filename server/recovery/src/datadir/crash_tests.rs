@@ -36,7 +36,7 @@ impl Case {
 
     fn open(&self) -> Result<FileDisk, String> {
         let directory = DataDir::prepare(&self.layout.data_dir)?;
-        directory.with_log(self.wal_dir.as_deref()).served().open(FileOptions::default())
+        Ok(directory.with_log(self.wal_dir.as_deref()).served().open(FileOptions::default())?)
     }
 
     /// Starts, and returns the texts of the files that the member gets.

@@ -22,11 +22,13 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use holdfast_core::store::Cause;
 use holdfast_etcdfile::{Database, Log, State, V2Store, wal};
+use holdfast_member::restore::{kind_of, unusable};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
-use super::cause::{advised, failed};
+use super::cause::{advised, failed, unfit};
 
 pub struct EtcdDir {
     pub database: Database<File>,
@@ -49,7 +51,7 @@ impl EtcdDir {
     ///
     /// # Errors
     /// An etcd still runs there, or the data is damaged or incomplete.
-    pub fn open(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Option<EtcdDir>, String> {
+    pub fn open(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Option<EtcdDir>, Cause> {
         let file = database_file(data_dir);
         let usual = data_dir.join("member/wal");
         let mut folder = wal_dir.unwrap_or(&usual);
@@ -63,17 +65,17 @@ impl EtcdDir {
             (false, false) => return Ok(None),
             (true, true) => {}
             (true, false) => {
-                return Err(format!(
+                return Err(unfit(format!(
                     "there is etcd's database {file_name}, but no log in {folder_name}. If etcd has run with \
                      --wal-dir, start Holdfast with the same flag. If the log is lost, restore what the database \
                      has: holdfast util snapshot restore {file_name} --skip-hash-check --data-dir NEW-DIRECTORY"
-                ));
+                )));
             }
             (false, true) => {
-                return Err(format!(
+                return Err(unfit(format!(
                     "there is a log of etcd in {folder_name}, but not its database {file_name}. Put the database \
                      back, or restore a snapshot: holdfast util snapshot restore FILE --data-dir NEW-DIRECTORY"
-                ));
+                )));
             }
         }
         EtcdDir::read(&file, folder).map(Some)
@@ -81,7 +83,7 @@ impl EtcdDir {
 
     /// Reads the database `installed`, or a newer one received from the leader, and the log in the
     /// folder `logs`.
-    fn read(installed: &Path, logs: &Path) -> Result<EtcdDir, String> {
+    fn read(installed: &Path, logs: &Path) -> Result<EtcdDir, Cause> {
         let snap = installed.parent().expect("the database is in a folder");
         let locked = locked(installed)?;
         let (mut database, mut state) = read_database(installed)?;
@@ -110,7 +112,7 @@ impl EtcdDir {
     }
 }
 
-fn read_database(path: &Path) -> Result<(Database<File>, State), String> {
+fn read_database(path: &Path) -> Result<(Database<File>, State), Cause> {
     let file = File::open(path).map_err(|error| unreadable(path, &error))?;
     let database = Database::open(file).map_err(|error| damaged(path, &error))?;
     let state = database.state().map_err(|error| damaged(path, &error))?;
@@ -118,7 +120,7 @@ fn read_database(path: &Path) -> Result<(Database<File>, State), String> {
 }
 
 /// The files whose names end with an index and this suffix, the highest index first.
-fn numbered_files(folder: &Path, suffix: &str) -> Result<Vec<(u64, PathBuf)>, String> {
+fn numbered_files(folder: &Path, suffix: &str) -> Result<Vec<(u64, PathBuf)>, Cause> {
     let mut found = Vec::new();
     for file in fs::read_dir(folder).map_err(|error| unreadable(folder, &error))? {
         let file = file.map_err(|error| unreadable(folder, &error))?;
@@ -148,8 +150,7 @@ fn take_v2_store(snapshots: &[(u64, PathBuf)], logs: &Path, state: &mut State) -
     for (index, file) in snapshots.map(|(index, file)| (*index, Some(file))).chain([(0, None)]) {
         let store = file.map_or(Ok(V2Store::default()), |file| read_v2_store(file));
         let keys = store.and_then(|store| {
-            let log = Log::open(logs, index).map_err(|error| error.to_string())?;
-            store.catch_up(&log, state)
+            Log::open(logs, index).and_then(|log| store.catch_up(&log, state)).map_err(unusable)
         });
         match keys {
             Ok(0) => return Vec::new(),
@@ -171,18 +172,18 @@ fn take_v2_store(snapshots: &[(u64, PathBuf)], logs: &Path, state: &mut State) -
     warning.into_iter().collect()
 }
 
-fn read_v2_store(file: &Path) -> Result<V2Store, String> {
+fn read_v2_store(file: &Path) -> Result<V2Store, Cause> {
     let bytes = fs::read(file).map_err(|error| unreadable(file, &error))?;
-    V2Store::of_snapshot(&bytes).map_err(|why| format!("{}: {why}", file.display()))
+    V2Store::of_snapshot(&bytes).map_err(|why| unusable(why).under(file.display()))
 }
 
-fn damaged(path: &Path, error: &holdfast_etcdfile::Error) -> String {
-    format!(
+fn damaged(path: &Path, error: &holdfast_etcdfile::Error) -> Cause {
+    kind_of(error).because(format!(
         "etcd's data is damaged: {}{error}. Nothing was changed. If the machine has lost its power, start etcd \
          there once, because it repairs the end of its log. Otherwise restore a snapshot or the data directory of \
          another member: holdfast util snapshot restore FILE-OR-DIRECTORY --data-dir NEW-DIRECTORY",
         if names_file(error) { String::new() } else { format!("{}: ", path.display()) }
-    )
+    ))
 }
 
 fn names_file(error: &holdfast_etcdfile::Error) -> bool {
@@ -205,18 +206,18 @@ pub fn has_log(folder: &Path) -> io::Result<bool> {
 
 /// Opens the database and locks it, so that no etcd can start. Fails if a running etcd has locked
 /// it.
-fn locked(path: &Path) -> Result<File, String> {
+fn locked(path: &Path) -> Result<File, Cause> {
     let file = File::open(path).map_err(|error| unreadable(path, &error))?;
     match flock(&file, FlockOperation::NonBlockingLockShared) {
         Ok(()) => Ok(file),
-        Err(Errno::WOULDBLOCK) => Err(format!(
+        Err(Errno::WOULDBLOCK) => Err(unfit(format!(
             "an etcd is still running there: it has locked {}. Stop it, and start Holdfast again",
             path.display()
-        )),
+        ))),
         Err(error) => Err(unreadable(path, &error.into())),
     }
 }
 
-fn unreadable(path: &Path, error: &io::Error) -> String {
+fn unreadable(path: &Path, error: &io::Error) -> Cause {
     advised(failed("read", path, error), path)
 }

@@ -107,7 +107,7 @@ pub(super) fn succession(folder: &Path, wal_dir: &Path) -> Result<Vec<Step>, Cau
 }
 
 /// Refuses a log whose id differs from that of `folder`, because it belongs to other data (law 5).
-pub(crate) fn check_id(folder: &Path) -> Result<(), String> {
+pub(crate) fn check_id(folder: &Path) -> Result<(), Cause> {
     compare_ids(folder, &link::place(folder)).map(drop).map_err(|cause| advised(cause, folder))
 }
 
@@ -127,9 +127,9 @@ fn compare_ids(folder: &Path, log: &Path) -> Result<bool, Cause> {
 }
 
 /// Refuses a `folder` whose linked log directory has no log.
-pub(crate) fn check_mounted(folder: &Path) -> Result<(), String> {
+pub(crate) fn check_mounted(folder: &Path) -> Result<(), Cause> {
     let is_missing = folder.join("wal").is_symlink() && has_log(&link::place(folder)) == Ok(false);
-    if is_missing { Err(unmounted(folder).text) } else { Ok(()) }
+    if is_missing { Err(unmounted(folder)) } else { Ok(()) }
 }
 
 fn unmounted(folder: &Path) -> Cause {
@@ -204,11 +204,6 @@ pub(super) fn own_files(folder: &Path) -> Result<Vec<PathBuf>, Cause> {
 
 /// Refuses a `--wal-dir` that exists, and that this user cannot keep files in. Changes nothing,
 /// because another process may use the directory.
-pub fn check_usable(wal_dir: &Path) -> Result<(), String> {
-    refuse_unusable(wal_dir).map_err(|cause| advised(cause, wal_dir))
-}
-
-/// Like [`check_usable`], but the error includes its kind.
 pub fn refuse_unusable(wal_dir: &Path) -> Result<(), Cause> {
     let all = Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK;
     match fs::read_dir(wal_dir).and_then(|_| Ok(accessat(CWD, wal_dir, all, AtFlags::EACCESS)?)) {

@@ -66,7 +66,7 @@ pub(super) fn is_replaced(layout: &Layout, wal_dir: Option<&Path>) -> Result<boo
     let (note, is_restored) = (layout.side.join(NOTE), has_restore(layout, wal_dir));
     let is_noted = match (fs::read_to_string(&note), last_entry(&database)) {
         (Ok(taken), Some(index)) => taken.trim() == index.to_string(),
-        // The files are not used any more, so damage does not matter.
+        // etcd's database is imported already, so its damage must not refuse the start.
         (Ok(_), None) => return Ok(false),
         (Err(_), _) if is_restored => return Ok(true),
         (Err(_), _) => {
@@ -92,7 +92,8 @@ pub(super) fn is_replaced(layout: &Layout, wal_dir: Option<&Path>) -> Result<boo
 /// Opens etcd's data for an import.
 ///
 /// # Errors
-/// As [`EtcdDir::open`].
+/// As [`EtcdDir::open`], but always of the kind `Setting`. Each text has its own advice, and a start
+/// would append more to an error of the disk.
 pub(crate) fn open(layout: &Layout, wal_dir: Option<&Path>) -> Result<Option<EtcdDir>, Cause> {
     // A `--wal-dir` that Holdfast has used may still hold etcd's log from an earlier import.
     let is_stale =

@@ -53,7 +53,10 @@ fn a_directory_that_is_marked_as_unusable_is_not_used_again() {
     scratch.write("member/snap/db/superblock", "state");
     dir.mark_unusable(&Fault::new("it is", "here", "no good")).expect("is ours");
     let error = dir.open(FileOptions::default()).err().expect("is refused");
-    assert!(error.contains("may not be used again") && error.contains("no good"), "{error}");
+    assert!(
+        error.text.contains("may not be used again") && error.text.contains("no good"),
+        "{error}"
+    );
     let cause = dir.acquire(FileOptions::default(), Duration::ZERO).err().expect("is refused");
     assert_eq!(cause.kind, FaultKind::Disowned);
 }
@@ -76,17 +79,20 @@ fn a_path_that_is_not_a_usable_directory_is_refused() {
     scratch.write("data", "x");
     let path = scratch.path().join("data");
     let error = DataDir::prepare(&path).expect_err("is a file");
-    assert!(error.ends_with("data is not a directory: move it aside or choose another"), "{error}");
+    assert!(
+        error.text.ends_with("data is not a directory: move it aside or choose another"),
+        "{error}"
+    );
     let error = DataDir::prepare(&path.join("below")).expect_err("is below a file");
-    assert!(error.starts_with("cannot look at --data-dir"), "{error}");
+    assert!(error.text.starts_with("cannot look at --data-dir"), "{error}");
     let kind = |path: &Path| DataDir::at(path).expect_err("is refused").kind;
     assert_eq!(kind(&path), FaultKind::Setting);
     assert!(matches!(kind(&path.join("below")), FaultKind::Disk(_)));
     // These cases fail for root, too, who may ignore permissions.
     let error = DataDir::prepare(Path::new("/proc/holdfast")).expect_err("cannot be made");
-    assert!(error.starts_with("cannot make --data-dir /proc/holdfast"), "{error}");
+    assert!(error.text.starts_with("cannot make --data-dir /proc/holdfast"), "{error}");
     let error = DataDir::prepare(Path::new("/proc")).expect_err("cannot be written");
-    assert!(error.starts_with("cannot write to --data-dir /proc: "), "{error}");
+    assert!(error.text.starts_with("cannot write to --data-dir /proc: "), "{error}");
 }
 
 #[test]
@@ -97,7 +103,7 @@ fn no_member_starts_from_an_unfinished_restore() {
     for _ in 0..2 {
         let error =
             dir().served().open(FileOptions::default()).map(drop).expect_err("has no state");
-        assert!(error.contains("restore again"), "{error}");
+        assert!(error.text.contains("restore again"), "{error}");
         drop(dir().open(FileOptions::default()).expect("the restore goes on"));
     }
     scratch.write("member/snap/db/superblock", "the last file of the restore");
@@ -110,7 +116,7 @@ fn no_new_member_starts_inside_the_folder_of_another() {
     scratch.write("member/snap/db/superblock", "a state");
     let inner = scratch.path().join("member");
     let open = || DataDir::prepare(&inner)?.served().open(FileOptions::default());
-    assert!(open().is_err_and(|error| error.contains("name the directory above")));
+    assert!(open().is_err_and(|error| error.text.contains("name the directory above")));
     assert!(!inner.join("member").exists());
     scratch.write("member/member/snap/db/superblock", "a member that has run here");
     open().expect("existing data keeps opening");

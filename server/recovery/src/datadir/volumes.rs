@@ -19,11 +19,14 @@ use std::sync::Arc;
 use holdfast_core::entry::HardState;
 use holdfast_core::id::Position;
 use holdfast_core::limits::Limits;
+use holdfast_core::store::Cause;
 use holdfast_member::restore;
 use holdfast_storage::disk::{BLOCK, Disk, DiskSpace};
 use holdfast_storage::engine::{EngineIdentity, EngineOptions, Import};
 use holdfast_storage::wal::WalOptions;
 use tracing::warn;
+
+use super::cause::unfit;
 
 /// The smallest volume that has room for data beside the fixed fractions for other uses. Smaller
 /// volumes are treated as if they had this size.
@@ -96,7 +99,7 @@ impl Volumes {
         identity: EngineIdentity,
         at: Position,
         hard_state: HardState,
-    ) -> Result<Import, String> {
+    ) -> Result<Import, Cause> {
         let volumes = Volumes::of(&*disk);
         let wal = volumes.wal(WalOptions::default());
         volumes.check_new(wal)?;
@@ -107,7 +110,7 @@ impl Volumes {
     }
 
     /// Refuses volumes on which a new member could not write at all.
-    pub fn check_new(self, wal: WalOptions) -> Result<(), String> {
+    pub fn check_new(self, wal: WalOptions) -> Result<(), Cause> {
         // The log alternates between two segments, and a checkpoint needs as much space as one segment.
         let data = wal.segment_bytes.min(share(VOLUME_MIN, 32));
         let log = 2 * wal.segment_bytes + wal.reserve_bytes + data;
@@ -116,11 +119,11 @@ impl Volumes {
             false if self.data < data => ("data", self.data, data),
             false => return Ok(()),
         };
-        Err(format!(
+        Err(unfit(format!(
             "the volume for the {what} is too small: it has {size} bytes, and the first files need \
              {needed}. Use a volume of at least {} MiB",
             VOLUME_MIN.max(2 * needed) >> 20
-        ))
+        )))
     }
 
     /// Warns of volumes and flags with which the log is likely to fill its volume.
@@ -201,6 +204,8 @@ mod tests {
         let given = WalOptions { segment_bytes: 32 << 20, ..WalOptions::default() };
         let wal = volumes(64, 64).wal(given);
         assert_eq!(wal.segment_bytes, 32 << 20);
-        assert!(volumes(64, 64).check_new(wal).expect_err("two do not fit").contains("136 MiB"));
+        assert!(
+            volumes(64, 64).check_new(wal).expect_err("two do not fit").text.contains("136 MiB")
+        );
     }
 }

@@ -22,9 +22,10 @@ use holdfast_archive::time::Time;
 use holdfast_core::entry::HardState;
 use holdfast_core::id::{ClusterId, Index, MemberId, Position, Revision};
 use holdfast_core::limits::Limits;
+use holdfast_core::store::Cause;
 use holdfast_etcdfile::State;
 use holdfast_member::restore::replay::{Logs, ReplayError, Until};
-use holdfast_member::restore::{NewState, Progress, check, take_base};
+use holdfast_member::restore::{NewState, Progress, check, damaged, take_base};
 use holdfast_storage::disk::FileOptions;
 use holdfast_storage::engine::{EngineIdentity, Import};
 use tokio::runtime::Runtime;
@@ -33,6 +34,7 @@ use super::RESTORED_AT;
 use crate::archive::keys::SecretKeys;
 use crate::archive::location::{ArchiveLocation, Folder, Found};
 use crate::datadir::DataDir;
+use crate::datadir::cause::{failed, unfit};
 use crate::datadir::volumes::Volumes;
 
 mod readable;
@@ -49,7 +51,7 @@ pub struct Archived {
 }
 
 /// Lists the archive of a cluster. It blocks, and needs no key.
-pub fn catalog(url: &str, cluster: ClusterId) -> Result<Catalog, String> {
+pub fn catalog(url: &str, cluster: ClusterId) -> Result<Catalog, Cause> {
     Ok(Archived::of_cluster(url, cluster)?.catalog)
 }
 
@@ -58,12 +60,14 @@ impl Archived {
     ///
     /// # Errors
     /// There is no archive, or there are archives of several clusters. The text says what to do.
-    pub fn open(url: &str, keys: Option<&Path>) -> Result<Archived, String> {
+    pub fn open(url: &str, keys: Option<&Path>) -> Result<Archived, Cause> {
         let keys = keys.map(SecretKeys::read).transpose()?;
         let (runtime, place) = (event_loop()?, ArchiveLocation::open(url)?);
         let mut clusters = runtime.block_on(place.clusters())?;
         let Some((cluster, folder)) = clusters.pop() else {
-            return Err(format!("no archive found at {url}: use the value of --archive-url"));
+            return Err(unfit(format!(
+                "no archive found at {url}: use the value of --archive-url"
+            )));
         };
         if !clusters.is_empty() {
             clusters.push((cluster, folder));
@@ -75,16 +79,16 @@ impl Archived {
                     end.map_or("empty".to_owned(), |end| format!("written until {}", end.time));
                 urls.push(format!("{}/{:016x} ({end})", url.trim_end_matches('/'), id.0));
             }
-            return Err(format!(
+            return Err(unfit(format!(
                 "{url} has the archives of several clusters: use {}",
                 urls.join(" or ")
-            ));
+            )));
         }
         Archived::list(runtime, keys, cluster, folder)
     }
 
     /// Lists the archive of `cluster` at a URL. The result has no keys to decrypt objects.
-    pub(crate) fn of_cluster(url: &str, cluster: ClusterId) -> Result<Archived, String> {
+    pub(crate) fn of_cluster(url: &str, cluster: ClusterId) -> Result<Archived, Cause> {
         Archived::list(event_loop()?, None, cluster, ArchiveLocation::open(url)?.of(cluster))
     }
 
@@ -93,7 +97,7 @@ impl Archived {
         keys: Option<SecretKeys>,
         cluster: ClusterId,
         folder: Folder,
-    ) -> Result<Archived, String> {
+    ) -> Result<Archived, Cause> {
         let contents = runtime.block_on(folder.list(None))?;
         let catalog = Catalog::new(contents.listing());
         let found = RefCell::new(contents.found);
@@ -112,10 +116,10 @@ impl Archived {
     ///
     /// # Errors
     /// The archive cannot restore the moment. The text says which moments it has.
-    pub fn plan(&self, target: Target, timeline: Option<Timeline>) -> Result<Plan, String> {
+    pub fn plan(&self, target: Target, timeline: Option<Timeline>) -> Result<Plan, Cause> {
         let newest = self.catalog.newest_at(holdfast_member::archive::wall_clock());
         let chosen = timeline.or(newest.filter(|_| target == Target::Newest));
-        let plan = self.catalog.plan(target, chosen).map_err(|why| self.refusal(&why))?;
+        let plan = self.catalog.plan(target, chosen).map_err(|why| self.refusal(why))?;
         let found = plan.base.name.timeline;
         if timeline.is_none() {
             self.refuse_choice(found, target)?;
@@ -124,7 +128,7 @@ impl Archived {
     }
 
     /// Refuses the timeline `found` if the operator may mean another one.
-    fn refuse_choice(&self, found: Timeline, target: Target) -> Result<(), String> {
+    fn refuse_choice(&self, found: Timeline, target: Target) -> Result<(), Cause> {
         let mut others = self.catalog.rivals(found, target);
         let why = match self.catalog.hidden_by(found, target) {
             _ if !others.is_empty() => {
@@ -144,11 +148,11 @@ impl Archived {
         others.push(found);
         others.sort();
         let flags: Vec<_> = others.iter().map(|one| format!("--timeline {}", one.0)).collect();
-        Err(self.refusal(&format!("{why}: choose {}", flags.join(" or "))))
+        Err(self.refusal(unfit(format!("{why}: choose {}", flags.join(" or ")))))
     }
 
-    /// An error message that says why a target cannot be restored, and what the archive has.
-    pub(super) fn refusal(&self, why: &str) -> String {
+    /// An error that says why a target cannot be restored, and what the archive has.
+    pub(super) fn refusal(&self, why: Cause) -> Cause {
         let describe = |timeline: Timeline, stretch: &Stretch| {
             let Stretch { first, last } = stretch;
             let (from, to) = (first.revision.0, last.revision.0);
@@ -159,9 +163,11 @@ impl Archived {
             inventory.stretches().into_iter().map(move |stretch| describe(timeline, &stretch))
         });
         let parts: Vec<String> = parts.collect();
-        match parts.is_empty() {
-            true => format!("the archive cannot restore that: {why}"),
-            false => format!("the archive cannot restore that: {why}. It has {}", parts.join("; ")),
+        let why = why.under("the archive cannot restore that");
+        if parts.is_empty() {
+            why
+        } else {
+            why.kind.because(format!("{why}. It has {}", parts.join("; ")))
         }
     }
 
@@ -169,13 +175,13 @@ impl Archived {
     ///
     /// # Errors
     /// A log object cannot be read, or the archive does not know the state at that time.
-    pub(super) fn locate(&self, plan: &Plan, time: Time) -> Result<Located, String> {
+    pub(super) fn locate(&self, plan: &Plan, time: Time) -> Result<Located, Cause> {
         let located = self.readable(plan.base.name.timeline).locate(
             time,
             holdfast_member::archive::wall_clock(),
             &|log| self.log_object(log),
         );
-        located.map_err(|why| format!("the archive cannot restore that: {why}"))
+        located.map_err(|why| why.under("the archive cannot restore that"))
     }
 
     /// Checks that all members of a new cluster restore the same state.
@@ -183,17 +189,17 @@ impl Archived {
     /// # Errors
     /// There is no snapshot before the wanted revision. The snapshot of that revision may have later
     /// changes of leases, and another member may have found an earlier snapshot.
-    pub fn check_alike(plan: &Plan, target: Target) -> Result<(), String> {
+    pub fn check_alike(plan: &Plan, target: Target) -> Result<(), Cause> {
         if let Target::Revision(revision) = target
             && plan.base.name.end().revision >= revision
         {
             let (snapshot, revision) = (plan.base.name, revision.0);
-            return Err(format!(
+            return Err(unfit(format!(
                 "the archive has no snapshot before revision {revision}, so the members might restore \
                  different leases: choose --to-revision {} or a later one. If there is none, restore the file \
                  {snapshot} of the archive for each member",
                 revision + 1
-            ));
+            )));
         }
         Ok(())
     }
@@ -207,7 +213,7 @@ impl Archived {
         base: &Object,
         folder: &Path,
         progress: &mut Progress<'_>,
-    ) -> Result<RestoredState, String> {
+    ) -> Result<RestoredState, Cause> {
         let directory = DataDir::prepare(folder)?;
         let disk = Arc::new(directory.open(FileOptions { no_fsync: true })?);
         let identity = EngineIdentity { cluster: ClusterId(1), member: MemberId(1) };
@@ -231,11 +237,10 @@ impl Archived {
         base: &Object,
         folder: &Path,
         progress: &mut Progress<'_>,
-    ) -> Result<File, String> {
+    ) -> Result<File, Cause> {
         let mut content = self.content(base)?;
         let path = folder.join("snapshot.tmp");
-        let place = path.display();
-        let refused = |error: io::Error| format!("cannot write {place}: {error}");
+        let refused = |error| failed("write", &path, &error);
         let file =
             OpenOptions::new().read(true).write(true).create(true).truncate(true).open(&path);
         let file = file.map_err(refused)?;
@@ -243,8 +248,7 @@ impl Archived {
         let mut writer = BufWriter::with_capacity(1 << 20, &file);
         let (mut part, mut done) = (vec![0; 1 << 20], 0);
         loop {
-            let length =
-                content.read(&mut part).map_err(|error| format!("{}: {error}", base.name))?;
+            let length = content.read(&mut part).map_err(|error| unreadable(base, error))?;
             if length == 0 {
                 break;
             }
@@ -262,7 +266,7 @@ impl Archived {
     ///
     /// # Errors
     /// It cannot be read or decrypted, is damaged, or belongs to another cluster.
-    pub(crate) fn log_object(&self, log: &Object) -> Result<LogObject, String> {
+    pub(crate) fn log_object(&self, log: &Object) -> Result<LogObject, Cause> {
         let read = self.read_log_object(log);
         if read.is_ok() {
             return read;
@@ -281,17 +285,20 @@ impl Archived {
         longer.map_or(read, |longer| self.read_log_object(&longer))
     }
 
-    fn read_log_object(&self, log: &Object) -> Result<LogObject, String> {
-        let failed = |why: String| format!("{}: {why}", log.name);
+    fn read_log_object(&self, log: &Object) -> Result<LogObject, Cause> {
         let mut bytes =
             Vec::with_capacity(usize::try_from(log.bytes).unwrap_or(0).min(LOG_OBJECT_BYTES));
-        self.content(log)?.read_to_end(&mut bytes).map_err(|error| failed(error.to_string()))?;
-        let log_object = LogObject::decode(&Bytes::from(bytes)).map_err(failed)?;
+        self.content(log)?.read_to_end(&mut bytes).map_err(|error| unreadable(log, error))?;
+        let log_object =
+            LogObject::decode(&Bytes::from(bytes)).map_err(|why| why.under(log.name))?;
         if log_object.cluster != self.cluster {
-            return Err(failed(format!("it is of another cluster, {:x}", log_object.cluster.0)));
+            return Err(damaged(format!(
+                "{}: it is of another cluster, {:x}",
+                log.name, log_object.cluster.0
+            )));
         }
         if !log_object.is(&log.name) {
-            return Err(failed("its entries do not match its name".to_owned()));
+            return Err(damaged("its entries do not match its name").under(log.name));
         }
         Ok(log_object)
     }
@@ -301,31 +308,40 @@ impl Archived {
         found.expect("the history is made of what was found")
     }
 
-    fn download(&self, found: &Found) -> Result<impl Read + use<'_>, String> {
+    fn download(&self, found: &Found) -> Result<impl Read + use<'_>, Cause> {
         let stream = self.runtime.block_on(self.folder.read(found))?;
         Ok(Download { runtime: &self.runtime, stream, part: Bytes::new() })
     }
 
-    fn content(&self, object: &Object) -> Result<Box<dyn Read + '_>, String> {
+    fn content(&self, object: &Object) -> Result<Box<dyn Read + '_>, Cause> {
         let found = self.found(object);
         let content = self.download(&found)?;
         if !found.is_encrypted() {
             return Ok(Box::new(content));
         }
         let keys = self.keys.as_ref().ok_or_else(|| {
-            format!(
+            unfit(format!(
                 "{} is encrypted: name the file with the secret key with --archive-keys",
                 object.name
-            )
+            ))
         })?;
         let opened = keys.open(content);
-        Ok(Box::new(opened.map_err(|error| format!("{}: {error}", object.name))?))
+        Ok(Box::new(opened.map_err(|error| unreadable(object, error))?))
     }
 }
 
-fn event_loop() -> Result<Runtime, String> {
+/// Classifies an error of reading an object. The store's errors have a kind, and others are age's.
+fn unreadable(object: &Object, error: io::Error) -> Cause {
+    let cause = error.downcast::<Cause>().unwrap_or_else(|error| match error.kind() {
+        io::ErrorKind::PermissionDenied => unfit(error),
+        _ => damaged(error),
+    });
+    cause.under(object.name)
+}
+
+fn event_loop() -> Result<Runtime, Cause> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(|error| format!("cannot start an event loop: {error}"))
+    runtime.map_err(|error| Cause::system("cannot start an event loop", error))
 }
 
 /// A restored state. No member starts from it: its data is copied or compared.
@@ -346,9 +362,9 @@ impl RestoredState {
         plan: &Plan,
         until: Until,
         (limits, progress): (&Limits, &mut Progress<'_>),
-    ) -> Result<Position, String> {
+    ) -> Result<Position, Cause> {
         let replayed = self.replay(archived, plan, (until, true), (limits, progress));
-        replayed.map(|(last, ..)| last).map_err(|error| error.to_string())
+        replayed.map(|(last, ..)| last).map_err(|error| error.kind().because(error))
     }
 
     /// Like [`RestoredState::apply_log`], with the results of [`Logs::replay`].
@@ -374,7 +390,7 @@ struct Download<'r, S> {
     part: Bytes,
 }
 
-impl<S: Stream<Item = Result<Bytes, String>> + Unpin> Read for Download<'_, S> {
+impl<S: Stream<Item = Result<Bytes, Cause>> + Unpin> Read for Download<'_, S> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         while self.part.is_empty() {
             match self.runtime.block_on(self.stream.next()) {

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_core::limits::Limits;
-use holdfast_core::store::View;
+use holdfast_core::store::{Cause, FaultKind, View};
 use holdfast_member::member::Member;
 use holdfast_member::services::EdgeServices;
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
@@ -71,7 +71,7 @@ impl ArchivedValues {
             if !self.state().lacks_values() {
                 continue;
             }
-            if let Err(why) = self.repair().await {
+            if let Err(Cause { text: why, .. }) = self.repair().await {
                 if why != reason {
                     warn!(why, "the archive cannot repair the damaged values yet");
                 }
@@ -80,7 +80,7 @@ impl ArchivedValues {
         }
     }
 
-    async fn repair(&self) -> Result<(), String> {
+    async fn repair(&self) -> Result<(), Cause> {
         let disk = Arc::downgrade(&self.disk);
         let applied = self.state().mark().applied.index;
         let patient = Patient { disk, applied, limits: self.limits.clone() };
@@ -94,7 +94,8 @@ impl ArchivedValues {
             let supply = || state.supply_values(&copy.store, copy.compacted);
             // `supply` reads other files, and may find more damage there. So call it again if
             // values are still missing.
-            Ok(supply()? + if state.lacks_values() { supply().unwrap_or(0) } else { 0 })
+            Ok(supply().map_err(|why| FaultKind::Other.because(why))?
+                + if state.lacks_values() { supply().unwrap_or(0) } else { 0 })
         });
         let blocks = blocks.await?;
         info!(timeline, blocks, "the archive has given the damaged values");
@@ -108,12 +109,14 @@ impl ArchivedValues {
 
 /// Does `work` on a thread that nobody joins, because a stop must not wait for a restore.
 async fn on_thread<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, String> + Send + 'static,
-) -> Result<T, String> {
+    work: impl FnOnce() -> Result<T, Cause> + Send + 'static,
+) -> Result<T, Cause> {
     let (answer, answered) = oneshot::channel();
     let thread = std::thread::Builder::new().name("archive-repair".into());
     // Sending fails if the member has stopped.
     let started = thread.spawn(move || drop(answer.send(work())));
-    started.map_err(|error| format!("cannot start a thread: {error}"))?;
-    answered.await.unwrap_or_else(|_| Err("the thread of the repair has panicked".into()))
+    started.map_err(|error| Cause::system("cannot start a thread", error))?;
+    answered
+        .await
+        .unwrap_or_else(|_| Err(FaultKind::Other.because("the thread of the repair has panicked")))
 }

@@ -16,7 +16,7 @@ use holdfast_core::entry::EntryKind;
 use holdfast_core::id::{Incarnation, Position};
 use holdfast_core::limits::Limits;
 use holdfast_core::machine;
-use holdfast_core::store::{Fault, View};
+use holdfast_core::store::{Cause, Fault, FaultKind, View};
 use holdfast_core::time::Instant;
 use holdfast_member::driver::recovery::{BootConfig, boot};
 use holdfast_member::identity::{self, Hex};
@@ -43,7 +43,7 @@ pub enum Verdict {
 ///
 /// # Errors
 /// The path has no data of Holdfast, the member runs, or the files cannot be opened.
-pub fn check_member(path: &Path) -> Result<(Verdict, String), String> {
+pub fn check_member(path: &Path) -> Result<(Verdict, String), Cause> {
     let files = MemberFiles::open(path)?;
     interrupted::refuse(&files.folder).map_err(|cause| advised(cause, path))?;
     let (state, owner) = files.inspect()?;
@@ -150,20 +150,22 @@ enum Start {
     Succeeds(Position, Vec<RecoveryNote>),
     /// The member waits for its peers to send the data that the text names.
     Waits(&'static str),
-    Refused(String),
+    Refused(Cause),
 }
 
 impl Start {
     fn tried(files: &MemberFiles, owner: Option<EngineIdentity>) -> Start {
         let folder = &files.folder;
-        let checked = refuse_disowned(folder).map_err(|cause| cause.text);
+        let checked = refuse_disowned(folder);
         if let Err(why) =
             checked.and_then(|()| check_mounted(folder)).and_then(|()| check_id(folder))
         {
             return Start::Refused(why);
         }
         let Some(EngineIdentity { cluster, member }) = owner else {
-            return Start::Refused("neither the superblock nor the log names the member".into());
+            return Start::Refused(
+                FaultKind::LostBirth.because("neither the superblock nor the log names the member"),
+            );
         };
         let config = BootConfig {
             cluster,
@@ -182,7 +184,7 @@ impl Start {
             advertised: None,
         };
         match boot(Arc::new(files.disk()), &config, Instant(0)) {
-            Err(fault) => Start::Refused(fault.to_string()),
+            Err(fault) => Start::Refused(fault.into()),
             Ok(booted) if booted.engine.has_discarded_state() => {
                 Start::Waits(IN_PLACE_OF_DISCARDED)
             }
@@ -215,7 +217,7 @@ impl fmt::Display for Start {
                 others.try_for_each(|note| write!(f, "\n  it notes: {note}"))
             }
             Start::Waits(what) => write!(f, "a start succeeds, and waits until peers send {what}"),
-            Start::Refused(why) => write!(f, "a start is refused: {}", why.trim_end()),
+            Start::Refused(why) => write!(f, "a start is refused: {}", why.text.trim_end()),
         }
     }
 }

@@ -7,6 +7,7 @@ use std::path::Path;
 use holdfast_archive::name::Timeline;
 use holdfast_archive::time::Time;
 use holdfast_core::id::Revision;
+use holdfast_core::store::Cause;
 use holdfast_member::restore::{
     NewState, Progress, bump_revision, check, copy, database, import_snapshot,
 };
@@ -45,14 +46,14 @@ impl Imported {
 }
 
 impl Importer<'_> {
-    pub(super) fn snapshot(self, file: &File) -> Result<Imported, String> {
+    pub(super) fn snapshot(self, file: &File) -> Result<Imported, Cause> {
         let records = import_snapshot(file, &self.new_state, self.store, self.progress)?;
         Ok(Imported::new(records))
     }
 
     /// Imports a snapshot while another thread verifies its checksum. A wrong checksum explains any
     /// error of the import, so it is reported first.
-    pub(super) fn unchecked_snapshot(self, file: &File, path: &Path) -> Result<Imported, String> {
+    pub(super) fn unchecked_snapshot(self, file: &File, path: &Path) -> Result<Imported, Cause> {
         std::thread::scope(|scope| {
             let checking = std::thread::Builder::new().spawn_scoped(scope, || check(file, path));
             let imported = self.snapshot(file);
@@ -64,7 +65,7 @@ impl Importer<'_> {
     }
 
     /// Imports etcd's database, and applies the entries of etcd's log that the database lacks.
-    pub(super) fn etcd(self, etcd: &EtcdDir) -> Result<Imported, String> {
+    pub(super) fn etcd(self, etcd: &EtcdDir) -> Result<Imported, Cause> {
         let Importer { config, new_state, store, progress } = self;
         // The revision is raised only after the log is applied, because conditions in the log name
         // old revisions.
@@ -76,7 +77,7 @@ impl Importer<'_> {
         Ok(Imported::new(records))
     }
 
-    pub(super) fn holdfast(self, stopped: &Stopped) -> Result<Imported, String> {
+    pub(super) fn holdfast(self, stopped: &Stopped) -> Result<Imported, Cause> {
         let records = copy::import(&stopped.state, &self.new_state, self.store, self.progress)?;
         Ok(Imported { time: stopped.time, doubtful: stopped.doubtful, ..Imported::new(records) })
     }

@@ -33,13 +33,14 @@ use holdfast_core::id::{LeaseId, MemberId, Position};
 use holdfast_core::machine;
 use holdfast_core::machine::guard::{Act, Guard};
 use holdfast_core::machine::takeover::permits_inverted;
-use holdfast_core::store::Store;
+use holdfast_core::store::{Cause, Store};
 use holdfast_core::takeover::Release;
 use holdfast_etcdfile::wal::{CHANGE, Entry};
 use holdfast_etcdfile::{MemberChange, State};
 use holdfast_member::auth::vault;
 use holdfast_member::restore::applier::Applier;
 use holdfast_member::restore::database::permissions_of;
+use holdfast_member::restore::{damaged, unusable};
 use holdfast_net::wire::decode_logged;
 use holdfast_settings::config::Config;
 use prost::Message;
@@ -73,7 +74,7 @@ impl Replay<'_> {
     ///
     /// # Errors
     /// An entry is damaged, or the disk fails.
-    pub fn run(self, etcd: &EtcdDir, store: &mut impl Store) -> Result<(), String> {
+    pub fn run(self, etcd: &EtcdDir, store: &mut impl Store) -> Result<(), Cause> {
         let mut applier = Applier::new(&self.config.limits, self.at, store);
         applier.raise_alarms(&etcd.state)?;
         let doubtful = self.apply_log(etcd, &mut applier)?;
@@ -105,14 +106,14 @@ impl Replay<'_> {
         self,
         etcd: &EtcdDir,
         applier: &mut Applier<'_, impl Store>,
-    ) -> Result<u64, String> {
+    ) -> Result<u64, Cause> {
         let log = &etcd.log;
         let may_be_lenient = may_be_before(7, &etcd.state);
         let mut rules = Rules { grants: Grants::of(&etcd.state), may_be_lenient, doubtful: 0 };
         let (whose, commit) = (log.metadata(), log.hard_state().commit);
         let own = whose.member;
         for entry in log.entries() {
-            let entry = entry.map_err(|error| error.to_string())?;
+            let entry = entry.map_err(unusable)?;
             let is_open = entry.index > commit;
             if is_open && self.fate == MembersAfter::Same && has_other_voters(own, applier.store())
             {
@@ -124,8 +125,9 @@ impl Replay<'_> {
                 _ if entry.data.is_empty() => Ok(()),
                 _ => self.request(etcd, entry, &mut rules, applier),
             };
-            applied
-                .map_err(|why| format!("entry {index} of etcd's log cannot be applied: {why}"))?;
+            applied.map_err(|why| {
+                why.under(format!("entry {index} of etcd's log cannot be applied"))
+            })?;
         }
         Ok(rules.doubtful)
     }
@@ -136,11 +138,11 @@ impl Replay<'_> {
         entry: Entry,
         rules: &mut Rules,
         applier: &mut Applier<'_, impl Store>,
-    ) -> Result<(), String> {
+    ) -> Result<(), Cause> {
         let cost = self.config.auth.bcrypt_cost;
         let salt = salt_of(etcd.log.metadata().cluster, &entry);
         let mut hash = |password: Secret| vault::hash(&password, cost, salt);
-        let request = decode_logged(&entry.data, &mut hash)?;
+        let request = decode_logged(&entry.data, &mut hash).map_err(damaged)?;
         let Some((who, mut op)) = request else {
             rules.follow_version(&entry);
             return Ok(());
@@ -175,11 +177,11 @@ impl Replay<'_> {
         entry: &Entry,
         open_for: Option<u64>,
         applier: &mut Applier<'_, impl Store>,
-    ) -> Result<(), String> {
+    ) -> Result<(), Cause> {
         if self.fate == MembersAfter::New {
             return Ok(());
         }
-        let change = match MemberChange::decode(&entry.data)? {
+        let change = match MemberChange::decode(&entry.data).map_err(unusable)? {
             MemberChange::Add(member) => {
                 let id = MemberId(member.id);
                 let (peer_urls, is_learner) = (member.peer_urls, member.is_learner);
@@ -296,7 +298,7 @@ impl Grants {
         who: Identity,
         mut op: AuthOp,
         applier: &mut Applier<'_, impl Store>,
-    ) -> Result<(), String> {
+    ) -> Result<(), Cause> {
         let changed = match &mut op {
             AuthOp::RoleGrantPermission { role, permission: Some(permission) } => {
                 let mut list = self.listed(role);

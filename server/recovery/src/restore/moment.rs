@@ -8,6 +8,7 @@ use std::fs;
 
 use holdfast_archive::inventory::{Plan, Target};
 use holdfast_archive::name::Timeline;
+use holdfast_core::store::Cause;
 use holdfast_member::restore::copy;
 use holdfast_member::restore::replay::{ReplayError, Until};
 
@@ -15,6 +16,7 @@ use super::Order;
 use super::archived::Archived;
 use super::importer::{Imported, Importer};
 use crate::datadir::DataDir;
+use crate::datadir::cause::{failed, unfit};
 
 /// A point in an archive's history, and the objects that are needed to restore it.
 pub(super) struct ArchiveMoment {
@@ -33,7 +35,7 @@ impl ArchiveMoment {
         target: Target,
         timeline: Option<Timeline>,
         order: &Order<'_>,
-    ) -> Result<ArchiveMoment, String> {
+    ) -> Result<ArchiveMoment, Cause> {
         let plan = archived.plan(target, timeline)?;
         if order.config.initial_cluster.len() > 1 {
             require_revision(target, &plan)?;
@@ -59,14 +61,14 @@ impl ArchiveMoment {
 
 /// Refuses any target but a revision. The archive may grow between the restores of two members, so
 /// any other target could give them different states.
-fn require_revision(target: Target, plan: &Plan) -> Result<(), String> {
+fn require_revision(target: Target, plan: &Plan) -> Result<(), Cause> {
     match target {
         Target::Revision(_) => Ok(()),
-        Target::Newest | Target::Time(_) => Err(format!(
+        Target::Newest | Target::Time(_) => Err(unfit(format!(
             "the members of a cluster must restore the same revision, and an archive may grow \
              meanwhile: name one with --to-revision; {}",
             plan.revision_advice()
-        )),
+        ))),
     }
 }
 
@@ -77,7 +79,7 @@ impl Importer<'_> {
         self,
         moment: &ArchiveMoment,
         directory: &DataDir,
-    ) -> Result<Imported, String> {
+    ) -> Result<Imported, Cause> {
         let Importer { config, new_state, store, progress } = self;
         let ArchiveMoment { ref archived, ref plan, until, is_next_undated, is_strict } = *moment;
         let folder = directory.holdfast().join("past");
@@ -86,7 +88,7 @@ impl Importer<'_> {
             restored.replay(archived, plan, (until, is_strict), (&config.limits, progress));
         let (_, time, forked_after) = replayed.map_err(|error| match error {
             ReplayError::Other(why) => why,
-            absent => archived.refusal(&absent.to_string()),
+            absent => archived.refusal(unfit(absent)),
         })?;
         if let Some(revision) = forked_after.map(|revision| revision.0) {
             eprintln!(
@@ -97,8 +99,7 @@ impl Importer<'_> {
         }
         let records = copy::import(&restored.store, &new_state, store, progress)?;
         drop(restored);
-        fs::remove_dir_all(&folder)
-            .map_err(|error| format!("cannot remove {}: {error}", folder.display()))?;
+        fs::remove_dir_all(&folder).map_err(|error| failed("remove", &folder, &error))?;
         let (timeline, time) = (Some(plan.base.name.timeline), Some(time));
         let archived = archived.catalog.newest_revision();
         Ok(Imported { records, timeline, archived, doubtful: 0, time, is_next_undated })

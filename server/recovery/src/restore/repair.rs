@@ -29,7 +29,7 @@ use holdfast_core::entry::Entry;
 use holdfast_core::id::{Index, Position, Revision};
 use holdfast_core::limits::Limits;
 use holdfast_core::node::repair::{Fragments, UNKNOWN_END};
-use holdfast_core::store::{Fault, View};
+use holdfast_core::store::{Cause, FaultKind, View};
 use holdfast_member::restore::replay::Until;
 use holdfast_settings::config::ArchiveFlags;
 use holdfast_storage::disk::{Disk, DiskSpace, OpenFolder};
@@ -39,6 +39,7 @@ use tempfile::TempDir;
 
 use super::archived::Archived;
 use super::stopped::log_identity;
+use crate::datadir::cause::{failed, unfit};
 
 /// How many entries before the checkpoint are searched for one that the log and the archive share.
 const ANCHOR_ENTRIES: u64 = 64;
@@ -53,28 +54,28 @@ type Entries = BTreeMap<Index, Entry>;
 ///
 /// # Errors
 /// The archive cannot supply exactly the lost entries. The text says why. No file has changed then.
-pub fn refill_log(disk: &dyn Disk, flags: &ArchiveFlags) -> Result<(Timeline, u64), String> {
-    let member = Summary::read(disk).map_err(text)?;
+pub fn refill_log(disk: &dyn Disk, flags: &ArchiveFlags) -> Result<(Timeline, u64), Cause> {
+    let member = Summary::read(disk)?;
     let (identity, after) = (log_identity(member.identity), member.checkpoint);
     let first = Index(after.index.0.saturating_sub(ANCHOR_ENTRIES));
-    let own = LogInspection::new(disk, &identity, first..=UNKNOWN_END).map_err(text)?;
-    let left = salvage(disk, identity, after).map_err(text)?.filter(|_| own.has_end);
+    let own = LogInspection::new(disk, &identity, first..=UNKNOWN_END)?;
+    let left = salvage(disk, identity, after)?.filter(|_| own.has_end);
     let Some((left, tail)) = left.and_then(|left| left.tail.map(|tail| (left, tail))) else {
-        return Err(
-            "it is unknown which entries are lost, because the end of the log is lost".into()
-        );
+        return Err(unhelpful(
+            "it is unknown which entries are lost, because the end of the log is lost",
+        ));
     };
     let archived = open(flags, &member)?;
     let (timeline, entries) = first_that_fits(&archived, member.birth, |timeline, inventory| {
         if inventory.last().is_some_and(|end| end.at.index > tail.index) {
-            return Err("it has later entries than this member's log".into());
+            return Err(unhelpful("it has later entries than this member's log"));
         }
         let theirs = entries_of(&archived, inventory, first..=tail.index)?;
         Ok((timeline, merged(&own.entries, &theirs, after, tail)?))
     })?;
     let count = entries.iter().filter(|entry| !own.entries.contains_key(&entry.at.index)).count();
     let whole = Salvage { entries, tail: None, fragments: Fragments::default(), ..left };
-    whole.save(disk, after).map_err(text)?;
+    whole.save(disk, after)?;
     Ok((timeline, count as u64))
 }
 
@@ -85,23 +86,26 @@ fn merged(
     theirs: &Entries,
     after: Position,
     tail: Position,
-) -> Result<Vec<Entry>, String> {
+) -> Result<Vec<Entry>, Cause> {
     let (anchor, mut entries) = (last_anchor(own, theirs)?, Vec::<Entry>::new());
     for index in (after.index.next().0..=tail.index.0).map(Index) {
         let entry = match (own.get(&index), theirs.get(&index)) {
             (Some(entry), _) => entry,
             (None, Some(entry)) if index < anchor.index || entry.at.term == anchor.term => entry,
             (None, Some(_)) => {
-                return Err(format!("nothing proves that its entry {} is this member's", index.0));
+                return Err(unhelpful(format!(
+                    "nothing proves that its entry {} is this member's",
+                    index.0
+                )));
             }
-            (None, None) => return Err(format!("it lacks entry {}", index.0)),
+            (None, None) => return Err(unhelpful(format!("it lacks entry {}", index.0))),
         };
         entries.push(entry.clone());
     }
     let terms = [after.term].into_iter().chain(entries.iter().map(|entry| entry.at.term));
     match terms.is_sorted() && entries.last().is_some_and(|last| last.at == tail) {
         true => Ok(entries),
-        false => Err("its entries have other terms than this member's log".into()),
+        false => Err(unhelpful("its entries have other terms than this member's log")),
     }
 }
 
@@ -133,10 +137,10 @@ pub(crate) fn restore_own_state(
     patient: &Patient,
     flags: &ArchiveFlags,
     data_dir: Arc<OpenFolder>,
-) -> Result<ArchivedState, String> {
-    let disk = || patient.disk.upgrade().ok_or("the member has stopped");
-    disk()?.misplacement().map_or(Ok(()), Err)?;
-    let member = Summary::read(&*disk()?).map_err(text)?;
+) -> Result<ArchivedState, Cause> {
+    let disk = || patient.disk.upgrade().ok_or_else(|| unhelpful("the member has stopped"));
+    disk()?.misplacement().map_or(Ok(()), |why| Err(FaultKind::DirectoryChanged.because(why)))?;
+    let member = Summary::read(&*disk()?)?;
     let archived = open(flags, &member)?;
     let (plan, last) = first_that_fits(&archived, member.birth, |_, inventory| {
         let end = inventory.logs().iter().map(|log| log.name.end().at.index.0).max().unwrap_or(0);
@@ -144,9 +148,10 @@ pub(crate) fn restore_own_state(
         let compared = Index(end.saturating_sub(2 * ANCHOR_ENTRIES))..=Index(end);
         let theirs = entries_of(&archived, inventory, compared.clone())?;
         let own = LogInspection::new(&*disk()?, &log_identity(member.identity), compared);
-        let last = last_anchor(&own.map_err(text)?.entries, &theirs)?.index.min(patient.applied);
+        let last = last_anchor(&own?.entries, &theirs)?.index.min(patient.applied);
         let base = inventory.bases().iter().rfind(|base| base.name.end().at.index <= last);
-        let base = base.ok_or_else(|| format!("it has no snapshot up to entry {}", last.0))?;
+        let base =
+            base.ok_or_else(|| unhelpful(format!("it has no snapshot up to entry {}", last.0)))?;
         Ok((inventory.between(base, None), last))
     })?;
     // Some file systems report no size.
@@ -154,9 +159,7 @@ pub(crate) fn restore_own_state(
         check_room(&plan, space)?;
     }
     let folder = tempfile::Builder::new().prefix(FOLDER_PREFIX).tempdir_in(data_dir.fixed_path());
-    let folder = folder.map_err(|error| {
-        format!("cannot make a folder in {}: {error}", data_dir.path().display())
-    })?;
+    let folder = folder.map_err(|error| failed("make a folder in", data_dir.path(), &error))?;
     let mut restored = archived.restore(&plan.base, folder.path(), &mut |_, _| {})?;
     let compacted = restored.store.mark().compacted;
     restored.apply_log(&archived, &plan, Until::Entry(last), (&patient.limits, &mut |_, _| {}))?;
@@ -165,14 +168,16 @@ pub(crate) fn restore_own_state(
 }
 
 /// The restore must not fill the disk of the running member.
-fn check_room(plan: &Plan, DiskSpace { free, total }: DiskSpace) -> Result<(), String> {
+fn check_room(plan: &Plan, DiskSpace { free, total }: DiskSpace) -> Result<(), Cause> {
     /// Room for the log of the restored state, and for the member's own writes.
     const SPARE_BYTES: u64 = 256 << 20;
     let logs: u64 = plan.logs.iter().map(|log| log.bytes).sum();
     let needed = 2 * (plan.base.bytes + logs) + SPARE_BYTES.min(total / 4);
     match free >= needed {
         true => Ok(()),
-        false => Err(format!("its restore needs {needed} free bytes, and the disk has {free}")),
+        false => Err(unhelpful(format!(
+            "its restore needs {needed} free bytes, and the disk has {free}"
+        ))),
     }
 }
 
@@ -186,35 +191,38 @@ pub(crate) fn remove_leftovers(data_dir: &Path) {
     }
 }
 
-fn open(flags: &ArchiveFlags, member: &Summary) -> Result<Archived, String> {
+fn open(flags: &ArchiveFlags, member: &Summary) -> Result<Archived, Cause> {
     match flags.keys {
-        Some(_) => Err("it is encrypted, and a member does not have the secret key".into()),
+        Some(_) => Err(unfit("it is encrypted, and a member does not have the secret key")),
         None => Archived::of_cluster(&flags.url, member.identity.cluster),
     }
 }
 
 /// Tries `attempt` on each timeline the member may have written, newest first, until one succeeds.
+/// The error has the reasons of all, and the kind of the first.
 fn first_that_fits<T>(
     archived: &Archived,
     birth: u64,
-    attempt: impl Fn(Timeline, &Inventory) -> Result<T, String>,
-) -> Result<T, String> {
-    let mut reasons = Vec::new();
+    attempt: impl Fn(Timeline, &Inventory) -> Result<T, Cause>,
+) -> Result<T, Cause> {
+    let mut reasons: Option<Cause> = None;
     for (timeline, inventory) in archived.catalog.timelines().rev() {
         // Old archives have no owners, and old data directories have no birth (random id).
         let owners: Vec<u64> = archived.catalog.owners_of(timeline).collect();
         if birth == 0 || owners.is_empty() || owners.contains(&birth) {
             match attempt(timeline, inventory) {
                 Ok(found) => return Ok(found),
-                Err(why) => reasons.push(format!("timeline {}: {why}", timeline.0)),
+                Err(why) => {
+                    let why = why.under(format!("timeline {}", timeline.0));
+                    match &mut reasons {
+                        Some(first) => first.text += &format!("; {why}"),
+                        None => reasons = Some(why),
+                    }
+                }
             }
         }
     }
-    Err(if reasons.is_empty() {
-        "it has no timeline of this member".into()
-    } else {
-        reasons.join("; ")
-    })
+    Err(reasons.unwrap_or_else(|| unhelpful("it has no timeline of this member")))
 }
 
 /// The entries of a timeline within a range.
@@ -222,7 +230,7 @@ fn entries_of(
     archived: &Archived,
     inventory: &Inventory,
     wanted: RangeInclusive<Index>,
-) -> Result<Entries, String> {
+) -> Result<Entries, Cause> {
     let mut entries = Entries::new();
     for log in inventory.logs() {
         let Content::Log { first, end } = log.name.content else { continue };
@@ -231,7 +239,7 @@ fn entries_of(
             for entry in log_object.filter(|entry| wanted.contains(&entry.at.index)) {
                 let index = entry.at.index;
                 if entries.insert(index, entry.clone()).is_some_and(|other| other != entry) {
-                    return Err(format!("it has two different entries {}", index.0));
+                    return Err(unhelpful(format!("it has two different entries {}", index.0)));
                 }
             }
         }
@@ -241,20 +249,21 @@ fn entries_of(
 
 /// Finds the last entry with commands that both logs share. Fails if the logs differ in any entry
 /// (law 1).
-fn last_anchor(own: &Entries, theirs: &Entries) -> Result<Position, String> {
+fn last_anchor(own: &Entries, theirs: &Entries) -> Result<Position, Cause> {
     let mut anchor = None;
     for (entry, other) in own.values().filter_map(|one| Some((one, theirs.get(&one.at.index)?))) {
         if entry != other {
-            return Err(format!(
+            return Err(unhelpful(format!(
                 "it is another history, because entry {} differs",
                 entry.at.index.0
-            ));
+            )));
         }
         anchor = Some(entry.at).filter(|_| !entry.data.is_empty()).or(anchor);
     }
-    anchor.ok_or_else(|| "it has no recent entry in common with this member's log".into())
+    anchor.ok_or_else(|| unhelpful("it has no recent entry in common with this member's log"))
 }
 
-fn text(fault: Fault) -> String {
-    fault.to_string()
+/// The error for a repair that is impossible, although no operation has failed.
+fn unhelpful(text: impl std::fmt::Display) -> Cause {
+    FaultKind::Other.because(text)
 }

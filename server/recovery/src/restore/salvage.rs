@@ -40,13 +40,16 @@ use holdfast_core::id::{LeaseId, RevSub, Revision};
 use holdfast_core::machine::takeover;
 use holdfast_core::mvcc::Budget;
 use holdfast_core::mvcc::kept::Kept;
-use holdfast_core::store::{Batch, Change, Mark, Record, Row, Store, View};
+use holdfast_core::store::{
+    Batch, Cause, Change, FaultKind, Mark, Record, Row, Store, SystemError, View,
+};
 use holdfast_etcdfile::{Lease, Plan, RecordKey, State, Summed, Writer};
 use holdfast_member::backup;
 use holdfast_storage::disk::sync_name;
 use holdfast_storage::engine::Inspection;
 
 use super::stopped::MemberFiles;
+use crate::datadir::cause::unfit;
 use crate::datadir::link;
 use log::ReadableLog;
 use replay::{Doubt, Replayed, replay};
@@ -82,14 +85,15 @@ pub struct Accepted {
 /// # Errors
 /// The path has no data of Holdfast, the member runs, nothing can be read, `output` cannot be made, or
 /// law 4 forbids the snapshot.
-pub fn salvage_member(path: &Path, output: &Path, accepted: Accepted) -> Result<Salvaged, String> {
+pub fn salvage_member(path: &Path, output: &Path, accepted: Accepted) -> Result<Salvaged, Cause> {
     let files = MemberFiles::open(path)?;
-    let unwritable = |why: &dyn std::fmt::Display| {
-        format!("cannot write {}: {why}: name another file with --output", output.display())
+    let unwritable = |why: Cause| {
+        let file = output.display();
+        why.kind.because(format!("cannot write {file}: {why}: name another file with --output"))
     };
     let folder = folder_for(output, [path, &files.folder, &link::place(&files.folder)]);
-    let folder = folder.map_err(|why| unwritable(&why))?;
-    let file = tempfile::NamedTempFile::new_in(folder).map_err(|error| unwritable(&error))?;
+    let folder = folder.map_err(unwritable)?;
+    let file = tempfile::NamedTempFile::new_in(folder).map_err(|error| unwritable(error.into()))?;
     let (mut state, owner) = files.inspect()?;
     let whole =
         if state.is_whole() { None } else { ReadableLog::whole(&files, owner, state.mark())? };
@@ -110,39 +114,42 @@ pub fn salvage_member(path: &Path, output: &Path, accepted: Accepted) -> Result<
         None => ReadableLog::read(&files, owner, state.mark().applied)?,
     };
     if !state.has_mark && state.mark().revision == Revision::EMPTY && log.entries.is_empty() {
-        return Err(format!("nothing can be read in {}: restore a backup", files.folder.display()));
+        return Err(FaultKind::DamagedState.because(format!(
+            "nothing can be read in {}: restore a backup",
+            files.folder.display()
+        )));
     }
     let replayed = replay(&mut state, log)?;
     let (salvaged, tables) = Salvaged::select(state, replayed, accepted.doubtful_keys)?;
     if salvaged.may_have_lost_auth && !accepted.no_auth {
-        return Err(format!(
+        return Err(unfit(format!(
             "no snapshot was written: the lost data of {} may have turned authentication on, and anybody \
              could read a cluster that is restored without them. Salvage another member, or repeat this command with \
              --without-auth. If you use authentication, keep clients away from the restored cluster until you \
              have added its users and run `auth enable`",
             path.display()
-        ));
+        )));
     }
-    write_snapshot(&salvaged.state, &tables, file.as_file()).map_err(|why| unwritable(&why))?;
-    file.persist_noclobber(output).map_err(|error| unwritable(&error.error))?;
-    sync_name(output).map_err(|error| unwritable(&error))?;
+    write_snapshot(&salvaged.state, &tables, file.as_file()).map_err(unwritable)?;
+    file.persist_noclobber(output).map_err(|error| unwritable(error.error.into()))?;
+    sync_name(output).map_err(|error| unwritable(error.into()))?;
     Ok(salvaged)
 }
 
 /// The folder of `output`, which must be a new file outside of the member's folders (law 1).
-fn folder_for<'a>(output: &'a Path, member: [&Path; 3]) -> Result<&'a Path, String> {
+fn folder_for<'a>(output: &'a Path, member: [&Path; 3]) -> Result<&'a Path, Cause> {
     if output.symlink_metadata().is_ok() {
-        return Err("it exists already".into());
+        return Err(unfit("it exists already"));
     }
     let folder =
         output.parent().filter(|one| !one.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let real = fs::canonicalize(folder).map_err(|error| error.to_string())?;
+    let real = fs::canonicalize(folder)?;
     match member
         .iter()
         .filter_map(|one| fs::canonicalize(one).ok())
         .any(|one| real.starts_with(one))
     {
-        true => Err("it would lie in the member's directory, which must not change".into()),
+        true => Err(unfit("it would lie in the member's directory, which must not change")),
         false => Ok(folder),
     }
 }
@@ -153,7 +160,7 @@ impl Salvaged {
         mut state: Inspection,
         replayed: Replayed,
         keeps_doubtful: bool,
-    ) -> Result<(Salvaged, State), String> {
+    ) -> Result<(Salvaged, State), Cause> {
         let mark = state.mark();
         let has_history = replayed.doubts.is_empty()
             && replayed.renumbered_after.is_none()
@@ -316,34 +323,39 @@ fn last_revision(range: &Range<RevSub>) -> Revision {
 }
 
 /// The lowest revision at which to compact so that no read needs a lost record (law 3).
-fn complete_from(state: &Inspection) -> Result<Revision, String> {
+fn complete_from(state: &Inspection) -> Result<Revision, Cause> {
     let mark = state.mark();
     let Some(last) = state.lost.last() else { return Ok(mark.compacted) };
     let mut from = mark.compacted.max(last_revision(last));
-    let scanned = state.records(from.after(), &mut |record| {
+    state.records(from.after(), &mut |record| {
         if record.prev.is_some_and(|prev| state.is_lost(prev)) {
             from = record.at.main;
         }
         ControlFlow::Continue(())
-    });
-    scanned.map(|()| from.min(mark.revision)).map_err(|fault| fault.to_string())
+    })?;
+    Ok(from.min(mark.revision))
 }
 
 /// Writes the state's readable records as an etcd database, followed by its checksum.
-fn write_snapshot(state: &Inspection, tables: &State, file: &File) -> Result<(), String> {
-    let text = |error: holdfast_bolt::WriteError| error.to_string();
-    let mut plan = Plan::new(tables).map_err(text)?;
-    each_record(state, &mut |key, record| plan.record(key, record.kv.len()).map_err(text))?;
+fn write_snapshot(state: &Inspection, tables: &State, file: &File) -> Result<(), Cause> {
+    let failed = |error: holdfast_bolt::WriteError| match &error {
+        holdfast_bolt::WriteError::Sink(cause) => {
+            FaultKind::Disk(SystemError::of(cause)).because(error)
+        }
+        _ => FaultKind::Other.because(error),
+    };
+    let mut plan = Plan::new(tables).map_err(failed)?;
+    each_record(state, &mut |key, record| plan.record(key, record.kv.len()).map_err(failed))?;
     let sink = Summed::new(BufWriter::with_capacity(1 << 20, file));
-    let mut writer = Writer::new(plan.finish().map_err(text)?, sink).map_err(text)?;
-    each_record(state, &mut |key, record| writer.record(key, &record.kv).map_err(text))?;
-    let written = writer.finish().map_err(text)?.finish().and_then(|mut buffered| buffered.flush());
-    written.and_then(|()| file.sync_all()).map_err(|error| error.to_string())
+    let mut writer = Writer::new(plan.finish().map_err(failed)?, sink).map_err(failed)?;
+    each_record(state, &mut |key, record| writer.record(key, &record.kv).map_err(failed))?;
+    writer.finish().map_err(failed)?.finish()?.flush()?;
+    Ok(file.sync_all()?)
 }
 
-type VisitRecord<'v> = dyn FnMut(RecordKey, &Record) -> Result<(), String> + 'v;
+type VisitRecord<'v> = dyn FnMut(RecordKey, &Record) -> Result<(), Cause> + 'v;
 
-fn each_record(state: &Inspection, visit: &mut VisitRecord<'_>) -> Result<(), String> {
+fn each_record(state: &Inspection, visit: &mut VisitRecord<'_>) -> Result<(), Cause> {
     let (mark, mut visited) = (state.mark(), Ok(()));
     let mut kept = Kept::new(mark.compacted, mark.compacted, mark.revision).with_deletions();
     let read = kept.each(state, &mut Budget::unbounded(), &mut |record| {
@@ -351,6 +363,8 @@ fn each_record(state: &Inspection, visit: &mut VisitRecord<'_>) -> Result<(), St
         visited = visit(RecordKey { main, sub, deleted: record.tombstone }, record);
         if visited.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     });
-    read.map_err(|fault| format!("the member's disk has failed during the salvage: {fault}"))?;
+    read.map_err(|fault| {
+        Cause::from(fault).under("the member's disk has failed during the salvage")
+    })?;
     visited
 }

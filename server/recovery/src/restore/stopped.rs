@@ -27,7 +27,7 @@ use holdfast_core::id::{Incarnation, Index};
 use holdfast_core::limits::Limits;
 use holdfast_core::machine::{self, Applied, Machine, raise};
 use holdfast_core::mvcc::Budget;
-use holdfast_core::store::{Fault, Store, View};
+use holdfast_core::store::{Cause, Fault, FaultKind, Store, SystemError, View};
 use holdfast_member::backup::making::Making;
 use holdfast_member::driver::recovery::complete_copied_log;
 use holdfast_member::identity;
@@ -40,7 +40,7 @@ use holdfast_storage::wal::{
     LogInspection, RecoveredLog, RecoveryNote, Salvage, Wal, WalIdentity, WalOptions,
 };
 
-use crate::datadir::cause::advised;
+use crate::datadir::cause::{advised, failed, unfit};
 use crate::datadir::layout::{self, DATABASE, Layout, SUPERBLOCK, State, has_file, state_in};
 use crate::datadir::log::{check_id, refuse_copy};
 use crate::datadir::{interrupted, link};
@@ -67,19 +67,20 @@ impl Stopped {
     /// # Errors
     /// The member runs, or its data is damaged. With `may_skip_log`, a log that cannot be read is
     /// no error.
-    pub fn open(path: &Path, may_skip_log: bool) -> Result<Option<Stopped>, String> {
+    pub fn open(path: &Path, may_skip_log: bool) -> Result<Option<Stopped>, Cause> {
         let Some(folder) = folder_of(path, has_superblock)? else { return Ok(None) };
         let _locks = locks(&folder)?;
         if is_bare_state(&folder) && !may_skip_log {
-            return Err(format!(
+            return Err(unfit(format!(
                 "{} is a copy of member/snap/db. If its member was not stopped in order, the copy \
                  may lack the writes of the last minute: add --skip-hash-check to accept that",
                 folder.display()
-            ));
+            )));
         }
         let state = read(&folder, may_skip_log);
         let advice = "`holdfast util salvage` saves all that can be read";
-        let damaged = |why| format!("{}: {why}. {advice}", folder.display());
+        let damaged =
+            |why: Cause| why.kind.because(format!("{}: {why}. {advice}", folder.display()));
         let stopped =
             state.map_err(|why| check_access(&folder).err().unwrap_or_else(|| damaged(why)))?;
         Ok(Some(Stopped { _locks, ..stopped }))
@@ -90,16 +91,19 @@ impl Stopped {
     ///
     /// # Errors
     /// The member's data is damaged, or there is no room.
-    pub fn snapshot_file(&self) -> Result<File, String> {
+    pub fn snapshot_file(&self) -> Result<File, Cause> {
         let folder = std::env::temp_dir();
         let unwritable = |error: io::Error| {
-            format!(
+            FaultKind::Disk(SystemError::of(&error)).because(format!(
                 "cannot write a temporary snapshot to {}: {error}: set TMPDIR to a directory with \
                  room for the data",
                 folder.display()
-            )
+            ))
         };
-        let unreadable = |_| "the member's value files are damaged, or cannot be read".to_owned();
+        let unreadable = |_| {
+            FaultKind::Unreadable(None)
+                .because("the member's value files are damaged, or cannot be read")
+        };
         let mut file = tempfile::tempfile_in(&folder).map_err(unwritable)?;
         let mut making = Making::new(self.state.clone()).map_err(unreadable)?;
         loop {
@@ -125,8 +129,8 @@ impl MemberFiles {
     ///
     /// # Errors
     /// There are none, the member runs, or a file cannot be opened for another reason than damage.
-    pub fn open(path: &Path) -> Result<MemberFiles, String> {
-        let folder = folder_of(path, has_any_file)?.ok_or_else(|| no_member(path))?;
+    pub fn open(path: &Path) -> Result<MemberFiles, Cause> {
+        let folder = folder_of(path, has_any_file)?.ok_or_else(|| unfit(no_member(path)))?;
         let files = MemberFiles { _locks: locks(&folder)?, folder };
         check_access(&files.folder)?;
         Ok(files)
@@ -138,22 +142,22 @@ impl MemberFiles {
     }
 
     /// The readable part of the checkpoint, and the member's ids from the superblock or the log.
-    pub fn inspect(&self) -> Result<(Inspection, Option<EngineIdentity>), String> {
+    pub fn inspect(&self) -> Result<(Inspection, Option<EngineIdentity>), Cause> {
         let disk = Arc::new(self.disk());
         let of_log = || {
             LogInspection::owner(&*disk).map(|(cluster, member)| EngineIdentity { cluster, member })
         };
         let owner = Engine::identity(&*disk).ok().or_else(of_log);
         let state = Inspection::new(disk, &engine_options());
-        Ok((state.map_err(|fault| format!("{}: {fault}", self.folder.display()))?, owner))
+        Ok((state.map_err(|fault| Cause::from(fault).under(self.folder.display()))?, owner))
     }
 }
 
 /// Fails if a file of the member cannot be read for another reason than damage.
-fn check_access(member: &Path) -> Result<(), String> {
+fn check_access(member: &Path) -> Result<(), Cause> {
     let disk = Overlay::new(member);
-    let unreadable = |name: &dyn std::fmt::Display, error| {
-        format!("cannot read {}/{name}: {error}", member.display())
+    let unreadable = |name: &dyn std::fmt::Display, error: io::Error| {
+        Cause::disk(format!("cannot read {}/{name}", member.display()), error)
     };
     for folder in ["data", "wal"] {
         for (file, _) in disk.list(folder).map_err(|error| unreadable(&folder, error))? {
@@ -217,7 +221,7 @@ fn has_member_folder(path: &Path) -> bool {
 
 /// The folder of Holdfast's files that a start in the directory of `path` would use. A folder
 /// counts only if `has_data` holds for it.
-fn folder_of(path: &Path, has_data: fn(&Path) -> bool) -> Result<Option<PathBuf>, String> {
+fn folder_of(path: &Path, has_data: fn(&Path) -> bool) -> Result<Option<PathBuf>, Cause> {
     let has_state = |folder: &&Path| has_data(folder);
     // A folder `wal` directly in a data directory is a `--wal-dir`, and does not make `path` a
     // member's folder.
@@ -229,8 +233,8 @@ fn folder_of(path: &Path, has_data: fn(&Path) -> bool) -> Result<Option<PathBuf>
         return Ok(copy.filter(has_state).map(Path::to_path_buf));
     };
     let layout = Layout::of(data_dir);
-    let text = |cause| advised(cause, data_dir);
-    let has_data_of_etcd = || layout.has_data_of_etcd().map_err(text);
+    let advise = |cause| advised(cause, data_dir);
+    let has_data_of_etcd = || layout.has_data_of_etcd().map_err(advise);
     let folder = match layout.state(Some(&layout.side.join("wal"))) {
         Ok(State::Replaced | State::ToImport) if has_data_of_etcd()? => return Ok(None),
         Ok(state) => layout.folder(state),
@@ -239,19 +243,19 @@ fn folder_of(path: &Path, has_data: fn(&Path) -> bool) -> Result<Option<PathBuf>
             eprintln!("Warning: reading etcd's files, which lack all writes to Holdfast: {why}");
             return Ok(None);
         }
-        Err(why) => return Err(text(why)),
+        Err(why) => return Err(advise(why)),
     };
     if folder == layout.side.as_path() && !has_state(&folder) {
-        return Err(format!(
+        return Err(FaultKind::LostBirth.because(format!(
             "{} is missing, so Holdfast's data cannot be read: restore a snapshot. Any files of \
              etcd in {} lack all writes to Holdfast. To read them anyway, copy them to another \
              directory",
             state_in(folder).join(SUPERBLOCK).display(),
             layout.member.display()
-        ));
+        )));
     }
     if !has_state(&folder) {
-        interrupted::refuse(folder).map_err(text)?;
+        interrupted::refuse(folder).map_err(advise)?;
     } else if has_data_of_etcd()? {
         eprintln!(
             "Reading Holdfast's data in {}. To read the older files of etcd, copy them to another \
@@ -263,49 +267,48 @@ fn folder_of(path: &Path, has_data: fn(&Path) -> bool) -> Result<Option<PathBuf>
 }
 
 /// Locks the member's folder and its own log (laws 2 and 4).
-fn locks(folder: &Path) -> Result<Vec<File>, String> {
+fn locks(folder: &Path) -> Result<Vec<File>, Cause> {
     let or_else = "To read the original's log nevertheless, put a copy of it there. To do without any \
                    log, remove the link, and use `holdfast util salvage`";
-    refuse_copy(folder, or_else).map_err(|cause| cause.text)?;
+    refuse_copy(folder, or_else)?;
     let files = [folder.join("lock"), link::place(folder)];
     files.iter().filter_map(|file| lock(file, folder).transpose()).collect()
 }
 
 /// Takes a shared lock, which fails while the member runs (law 2). A copy of the files may lack the
 /// lock file.
-fn lock(path: &Path, folder: &Path) -> Result<Option<File>, String> {
-    let unreadable = |error| format!("cannot read {}: {error}", path.display());
+fn lock(path: &Path, folder: &Path) -> Result<Option<File>, Cause> {
+    let unreadable = |error| failed("read", path, &error);
     let file = match File::open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         file => file.map_err(unreadable)?,
     };
     match file.try_lock_shared() {
         Ok(()) => Ok(Some(file)),
-        Err(TryLockError::WouldBlock) => Err(format!(
+        Err(TryLockError::WouldBlock) => Err(unfit(format!(
             "a member is still running in {}: stop it, or save a snapshot with etcdctl snapshot save",
             folder.display()
-        )),
+        ))),
         Err(TryLockError::Error(error)) => Err(unreadable(error)),
     }
 }
 
-fn read(folder: &Path, may_skip_log: bool) -> Result<Stopped, String> {
-    let text = |fault: Fault| fault.to_string();
+fn read(folder: &Path, may_skip_log: bool) -> Result<Stopped, Cause> {
     let disk: Arc<dyn Disk> = Arc::new(Overlay::new(folder));
-    let identity = Engine::identity(&*disk).map_err(text)?;
+    let identity = Engine::identity(&*disk)?;
     let whose = log_identity(identity);
     if check_id(folder).is_ok()
         && let Some(RecoveryNote::Copy { last, tail: Some(tail), .. }) =
-            complete_copied_log(&disk, whose, &engine_options()).map_err(text)?
+            complete_copied_log(&disk, whose, &engine_options())?
     {
         eprintln!("Warning: this copy ends at {last}, and its original had entries up to {tail}.");
     }
     if is_bare_state(folder) {
-        choose_complete_state(&disk, identity).map_err(text)?;
+        choose_complete_state(&disk, identity)?;
     }
-    let mut engine = Engine::open(disk.clone(), identity, engine_options()).map_err(text)?;
+    let mut engine = Engine::open(disk.clone(), identity, engine_options())?;
     let recovered = check_id(folder).and_then(|()| check_no_loss(folder)).and_then(|()| {
-        Wal::reopen(&*disk, whose, WalOptions::default(), engine.mark().applied).map_err(text)
+        Ok(Wal::reopen(&*disk, whose, WalOptions::default(), engine.mark().applied)?)
     });
     let revision = engine.mark().revision.0;
     let (time, log) = match recovered {
@@ -319,10 +322,10 @@ fn read(folder: &Path, may_skip_log: bool) -> Result<Stopped, String> {
             (None, RecoveredLog::default())
         }
         Err(fault) => {
-            return Err(format!(
+            return Err(fault.kind.because(format!(
                 "{fault}. With --skip-hash-check, snapshot restore leaves the log out, and so all \
                  changes after revision {revision}"
-            ));
+            )));
         }
     };
     for cut in log.notes.iter().filter(|note| matches!(note, RecoveryNote::Cut { .. })) {
@@ -330,7 +333,7 @@ fn read(folder: &Path, may_skip_log: bool) -> Result<Stopped, String> {
     }
     let mut machine = Machine::load(&Limits::default(), &engine);
     for entry in &log.entries {
-        apply(entry, &mut machine, &mut engine).map_err(text)?;
+        apply(entry, &mut machine, &mut engine)?;
     }
     let voters = machine::membership(&engine).voters().count();
     let doubtful = raise::doubtful(identity.member, voters, log.hard_state, &log.entries);
@@ -356,12 +359,14 @@ pub(super) fn log_identity(EngineIdentity { cluster, member }: EngineIdentity) -
 }
 
 /// Refuses a log that is known to have lost entries, until it has them again.
-fn check_no_loss(folder: &Path) -> Result<(), String> {
+fn check_no_loss(folder: &Path) -> Result<(), Cause> {
     let files = [Salvage::unfinished_file(), Salvage::file(), Salvage::named_tail_file()]
         .map(|file| Overlay::path(folder, file.folder()).join(file.name()));
     let cause = "the log was damaged or rolled back, and may lack acknowledged entries. Use the data of another member";
     match files.into_iter().find(|file| file.exists()) {
-        Some(file) => Err(format!("{} exists: {cause}", file.display())),
+        Some(file) => {
+            Err(FaultKind::DamagedLog.because(format!("{} exists: {cause}", file.display())))
+        }
         None => Ok(()),
     }
 }

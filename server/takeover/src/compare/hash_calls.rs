@@ -10,9 +10,11 @@
 
 use std::time::Duration;
 
+use holdfast_border::invalid;
 use holdfast_core::id::Revision;
 use holdfast_core::message::HashOutcome;
 use holdfast_core::mvcc::hash::KvHash;
+use holdfast_core::store::Cause;
 use holdfast_http::client::whole;
 use http::Method;
 use serde_json::{Value, json};
@@ -42,7 +44,7 @@ impl Pair<'_> {
     }
 
     /// The hash at a revision, or at the newest one for 0.
-    pub(super) async fn etcd_hash(&self, revision: Revision) -> Result<HashOutcome, String> {
+    pub(super) async fn etcd_hash(&self, revision: Revision) -> Result<HashOutcome, Cause> {
         let Pair { takeover, link, .. } = self;
         sleep_until(link.next_hash.get()).await;
         let (body, began) = (whole(json!({ "revision": revision.0 }).to_string()), Instant::now());
@@ -52,15 +54,15 @@ impl Pair<'_> {
         link.next_hash.set(Instant::now() + began.elapsed() * REST * askers as u32);
         match success(answer?) {
             Ok(body) => parse(&body[..body.len().min(4096)]).map(HashOutcome::Hash),
-            Err(why) if why.contains("future revision") => Ok(HashOutcome::Future),
-            Err(why) if why.contains("has been compacted") => Ok(HashOutcome::Compacted),
+            Err(why) if why.text.contains("future revision") => Ok(HashOutcome::Future),
+            Err(why) if why.text.contains("has been compacted") => Ok(HashOutcome::Compacted),
             Err(why) => Err(why),
         }
     }
 }
 
-fn parse(page: &[u8]) -> Result<KvHash, String> {
-    let page: Value = serde_json::from_slice(page).map_err(|error| error.to_string())?;
+fn parse(page: &[u8]) -> Result<KvHash, Cause> {
+    let page: Value = serde_json::from_slice(page).map_err(invalid)?;
     // etcd leaves out a number that is zero.
     let number = |name| page[name].as_i64().unwrap_or(0);
     let [compacted, revision] = ["compact_revision", "hash_revision"].map(number).map(Revision);

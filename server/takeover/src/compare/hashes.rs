@@ -18,11 +18,11 @@ use holdfast_core::id::Revision;
 use holdfast_core::message::HashOutcome;
 use holdfast_core::mvcc::Budget;
 use holdfast_core::mvcc::hash::{Audience, HashKv, KvHash};
-use holdfast_core::store::View;
+use holdfast_core::store::{Cause, FaultKind, View};
 use holdfast_member::auth::Credential;
 use holdfast_storage::snapshot::Snapshot;
 
-use super::Pair;
+use super::{Pair, postponed};
 
 /// How many hashes that matched etcd's are kept to answer etcd's corruption checks.
 const VERIFIED_MAX: usize = 16;
@@ -33,7 +33,7 @@ pub(super) struct Compactions(Revision);
 
 impl Compactions {
     /// Compares the hashes of the second-to-last compaction, which etcd has in memory (law 3).
-    pub async fn compare(&mut self, pair: &Pair<'_>) -> Result<(), String> {
+    pub async fn compare(&mut self, pair: &Pair<'_>) -> Result<(), Cause> {
         let state = pair.state_behind_etcd().await?;
         let earlier = std::mem::replace(&mut self.0, state.mark().compacted);
         if earlier >= self.0 || !has_key_since(&state, earlier) {
@@ -57,17 +57,16 @@ impl Compactions {
 }
 
 impl Pair<'_> {
-    pub(super) async fn compare_hashes(&self) -> Result<(), String> {
+    pub(super) async fn compare_hashes(&self) -> Result<(), Cause> {
         let state = self.state_behind_etcd().await?;
         let (revision, compacted) = (state.mark().revision, state.mark().compacted);
         // At the compacted revision, etcd returns its hash from before compacting, so ask for 0.
         let asked = if revision == compacted { Revision(0) } else { revision };
         let theirs = self.etcd_hash(asked).await?;
         match (self.confirmed(&state, revision, theirs).await?, has_key_since(&state, revision)) {
-            (None, false) if compacted.0 > 0 => Err(
-                "etcd's hash is not reliable for a store without older keys: write a key, or wait"
-                    .into(),
-            ),
+            (None, false) if compacted.0 > 0 => Err(postponed(
+                "etcd's hash is not reliable for a store without older keys: write a key, or wait",
+            )),
             (None, _) => {
                 self.differs(revision, "the hashes of the keys differ");
                 self.find_first(&state).await
@@ -90,7 +89,7 @@ impl Pair<'_> {
         state: &Snapshot,
         revision: Revision,
         theirs: HashOutcome,
-    ) -> Result<Option<KvHash>, String> {
+    ) -> Result<Option<KvHash>, Cause> {
         let theirs = match theirs {
             HashOutcome::Hash(it)
                 if (it.revision, it.compacted) == (revision, state.mark().compacted) =>
@@ -98,26 +97,29 @@ impl Pair<'_> {
                 it
             }
             _ => {
-                return Err(
-                    "a compaction came between the two hashes: wait for the next comparison".into(),
-                );
+                return Err(postponed(
+                    "a compaction came between the two hashes: wait for the next comparison",
+                ));
             }
         };
         let state = state.clone();
         let own = self.takeover.apart(move |is_wanted| {
-            let mut hash = HashKv::new(&state, revision.0).map_err(|why| why.to_string())?;
-            let unreadable = |why| format!("this member cannot read its data: {why:?}");
+            let mut hash = HashKv::new(&state, revision.0).map_err(postponed)?;
+            let unreadable = |why| {
+                FaultKind::Unreadable(None)
+                    .because(format!("this member cannot read its data: {why:?}"))
+            };
             while is_wanted()
                 && !hash.step(&state, &mut Budget::new(4096, 4 << 20)).map_err(unreadable)?
             {
             }
-            Ok::<_, String>(hash.finish_for(Audience::Etcd))
+            Ok::<_, Cause>(hash.finish_for(Audience::Etcd))
         });
         Ok((own.await? == theirs).then_some(theirs))
     }
 
     /// Bisects the revisions since the last equal hash.
-    async fn find_first(&self, state: &Snapshot) -> Result<(), String> {
+    async fn find_first(&self, state: &Snapshot) -> Result<(), Cause> {
         let (mut equal, mut different) = (state.mark().compacted.0.max(0), state.mark().revision.0);
         equal = equal.max(self.takeover.report(|report| report.equal_revision));
         while equal + 1 < different {

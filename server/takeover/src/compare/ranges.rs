@@ -14,14 +14,14 @@ use bytes::Bytes;
 use holdfast_client::method as pb;
 use holdfast_core::api::request::{KeyRange, RangeEnd};
 use holdfast_core::id::Revision;
-use holdfast_core::store::View;
+use holdfast_core::store::{Cause, FaultKind, View};
 use holdfast_net::proto::mvccpb::KeyValue;
 use holdfast_storage::snapshot::Snapshot;
 use prost::Message;
 use tokio::time::Instant;
 
-use super::Pair;
 use super::source::Source;
+use super::{Pair, postponed};
 
 const RANGE_KEYS: usize = 1000;
 const RANGE_BYTES: usize = 2 << 20;
@@ -40,7 +40,7 @@ const ZERO: Bytes = Bytes::from_static(b"\0");
 pub(super) struct Pass(Option<(Revision, Bytes, usize)>);
 
 impl Pass {
-    pub async fn go_on(&mut self, pair: &Pair<'_>, source: &Source) -> Result<(), String> {
+    pub async fn go_on(&mut self, pair: &Pair<'_>, source: &Source) -> Result<(), Cause> {
         let is_first = pair.takeover.report(|report| report.equal_hashes == 0);
         let end = Instant::now() + if is_first { FIRST_WORK } else { WORK };
         loop {
@@ -49,7 +49,7 @@ impl Pass {
             let (began, key, count) = self.0.clone().unwrap_or((revision, ZERO, 0));
             if Instant::now() >= end {
                 return if is_first {
-                    Err(format!("{count} keys are compared so far: wait for the rest"))
+                    Err(postponed(format!("{count} keys are compared so far: wait for the rest")))
                 } else {
                     Ok(())
                 };
@@ -81,7 +81,7 @@ impl Pass {
 }
 
 /// Reads the key-value pairs of the range that begins at `start`. Also returns the next key.
-fn read(state: &Snapshot, start: Bytes) -> Result<(Vec<KeyValue>, Option<Bytes>), String> {
+fn read(state: &Snapshot, start: Bytes) -> Result<(Vec<KeyValue>, Option<Bytes>), Cause> {
     let (mut changes, mut bytes, mut next) = (Vec::new(), 0, None);
     state.scan(&KeyRange { start, end: RangeEnd::Open }, &mut |key, row| {
         if changes.len() == RANGE_KEYS || bytes >= RANGE_BYTES {
@@ -93,8 +93,8 @@ fn read(state: &Snapshot, start: Bytes) -> Result<(Vec<KeyValue>, Option<Bytes>)
         ControlFlow::Continue(())
     });
     let pair = |at| {
-        KeyValue::decode(state.record(at).map_err(|fault| fault.to_string())?.kv)
-            .map_err(|error| error.to_string())
+        KeyValue::decode(state.record(at)?.kv)
+            .map_err(|error| FaultKind::DamagedState.because(error))
     };
     Ok((changes.into_iter().map(pair).collect::<Result<_, _>>()?, next))
 }

@@ -13,6 +13,7 @@ use holdfast_client::client::Client;
 use holdfast_client::options::{Caller, Options, RECEIVE_MAX, SEND_MAX};
 use holdfast_client::secure::{ClientTls, Secure};
 use holdfast_core::id::MemberId;
+use holdfast_core::store::{Cause, FaultKind};
 use holdfast_net::proto::stub::Rpc;
 use holdfast_tls::TlsOptions;
 use prost::Message;
@@ -38,7 +39,7 @@ pub(super) struct Source {
 }
 
 impl Sources {
-    pub fn take(&mut self, pair: &Pair<'_>) -> Result<Source, String> {
+    pub fn take(&mut self, pair: &Pair<'_>) -> Result<Source, Cause> {
         self.0.retain(|id, _| pair.takeover.etcd(*id).is_some());
         let (made, kept) = self.0.entry(pair.etcd.id).or_default();
         if let Some(source) = kept.take() {
@@ -64,22 +65,22 @@ impl Source {
         &self,
         method: &Rpc<Q, A>,
         request: Q,
-    ) -> Result<A, String> {
+    ) -> Result<A, Cause> {
         self.client.until(Instant::now() + PATIENCE).ask(method, &request).await.map_err(|failure| {
-            let remedy = match failure.status.code() {
+            let (kind, remedy) = match failure.status.code() {
                 Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated | Code::FailedPrecondition => {
-                    format!("start this member with {USER_VARIABLE}=NAME:PASSWORD of a user with the role root")
+                    (FaultKind::Setting, format!("start this member with {USER_VARIABLE}=NAME:PASSWORD of a user with the role root"))
                 }
-                _ => "check that this member reaches those URLs, and that they accept --cert-file or --peer-cert-file".into(),
+                _ => (FaultKind::Connection, "check that this member reaches those URLs, and that they accept --cert-file or --peer-cert-file".into()),
             };
             let why = failure.status.message().escape_debug();
-            format!("a call to the client URLs of {:?} has failed ({why}). If that lasts, {remedy}", self.name)
+            kind.because(format!("a call to the client URLs of {:?} has failed ({why}). If that lasts, {remedy}", self.name))
         })
     }
 }
 
 /// Makes a client. Attempts alternate between this member's client and peer certificates.
-fn client(pair: &Pair<'_>, attempt: usize) -> Result<Client, String> {
+fn client(pair: &Pair<'_>, attempt: usize) -> Result<Client, Cause> {
     let tls: Option<&TlsOptions> =
         pair.takeover.tls.as_ref().map(|tls| [&tls.clients, &tls.peers][attempt % 2]);
     let files = tls.and_then(|tls| tls.outgoing.as_ref().or(tls.own.as_ref()));
@@ -95,8 +96,9 @@ fn client(pair: &Pair<'_>, attempt: usize) -> Result<Client, String> {
     });
     let caller = match std::env::var(USER_VARIABLE).ok().filter(|user| !user.is_empty()) {
         Some(user) => {
-            let (name, password) =
-                user.split_once(':').ok_or(format!("{USER_VARIABLE} must be NAME:PASSWORD"))?;
+            let (name, password) = user.split_once(':').ok_or_else(|| {
+                FaultKind::Setting.because(format!("{USER_VARIABLE} must be NAME:PASSWORD"))
+            })?;
             Caller::User(name.into(), password.into())
         }
         None => Caller::Nobody,
@@ -112,6 +114,7 @@ fn client(pair: &Pair<'_>, attempt: usize) -> Result<Client, String> {
         caller,
     };
     Client::new(options).map_err(|exit| {
-        format!("the client URLs of {:?} cannot be called: {exit:?}", pair.etcd.name)
+        FaultKind::Setting
+            .because(format!("the client URLs of {:?} cannot be called: {exit:?}", pair.etcd.name))
     })
 }

@@ -17,7 +17,7 @@ use holdfast_border::members;
 use holdfast_client::method as pb;
 use holdfast_core::api::auth::{Permission, PermissionType, ROOT, Role};
 use holdfast_core::api::response::Member;
-use holdfast_core::store::View;
+use holdfast_core::store::{Cause, FaultKind, View};
 use holdfast_core::{machine, takeover};
 use holdfast_member::backup::state;
 use holdfast_member::restore::database::permissions_of;
@@ -38,7 +38,7 @@ pub(super) async fn compare(
     pair: &Pair<'_>,
     source: &mut Source,
     round: usize,
-) -> Result<(), String> {
+) -> Result<(), Cause> {
     let (mut suspects, mut sample) = (None::<Rows>, None);
     for _ in 0..ATTEMPTS {
         let before = pair.state_behind_etcd().await?;
@@ -48,10 +48,10 @@ pub(super) async fn compare(
         if (header.cluster_id, header.member_id)
             != (pair.takeover.config.boot.cluster.0, pair.etcd.id.0)
         {
-            return Err(format!(
+            return Err(FaultKind::Setting.because(format!(
                 "another member answers at the client URLs of {:?}: correct its --advertise-client-urls",
                 pair.etcd.name
-            ));
+            )));
         }
         let (after, sample) =
             (pair.takeover.current_state().await?, sample.clone().unwrap_or_default());
@@ -88,7 +88,7 @@ impl Source {
         round: usize,
         sample: &mut Option<Vec<i64>>,
         rows: &mut Rows,
-    ) -> Result<(pb::ResponseHeader, Vec<i64>), String> {
+    ) -> Result<(pb::ResponseHeader, Vec<i64>), Cause> {
         let status = self.ask(&pb::AUTH_STATUS, pb::AuthStatusRequest {}).await?;
         if self.users.0 != status.auth_revision {
             self.users = (status.auth_revision, self.read_users().await?);
@@ -115,7 +115,7 @@ impl Source {
         Ok((header.unwrap_or_default(), leases))
     }
 
-    async fn read_users(&self) -> Result<Rows, String> {
+    async fn read_users(&self) -> Result<Rows, Cause> {
         let mut rows = Rows::new();
         for name in self.ask(&pb::USER_LIST, pb::AuthUserListRequest {}).await?.users {
             let user =

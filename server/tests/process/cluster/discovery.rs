@@ -23,7 +23,7 @@ async fn srv_records_of_a_domain_give_the_client_endpoints() {
     let resolver = Resolver::at(server.address);
     let urls = async |domain: &str, name: &str| {
         let found = endpoints(&resolver, domain, name).await?;
-        Ok(found.iter().map(|endpoint| endpoint.url()).collect::<Vec<_>>())
+        Ok::<_, String>(found.iter().map(|endpoint| endpoint.url()).collect::<Vec<_>>())
     };
     let all = ["https://a.one.test:12379", "https://b.one.test:2379", "http://plain.one.test:2379"];
     assert_eq!(urls("one.test", "").await, Ok(all.map(str::to_owned).to_vec()));

@@ -55,7 +55,7 @@ impl Backup {
         if bump.is_none() {
             raise::owe(&mut store, archived, 0);
         }
-        end(store)
+        Ok(end(store)?)
     }
 }
 

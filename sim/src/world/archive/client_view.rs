@@ -118,7 +118,7 @@ impl SimArchive {
     ) -> Result<Result<(), String>, String> {
         match inventory.locate(time, now, &|log: &Object| log_object(objects, log)) {
             Ok(found) => self.check_time(time, found.last, cx).map(Ok),
-            Err(why) => Ok(Err(why)),
+            Err(why) => Ok(Err(why.text)),
         }
     }
 

@@ -184,7 +184,8 @@ impl Operator {
             for revision in stretches.flat_map(|one| one.first.revision.0..=one.last.revision.0) {
                 let failed = |why| format!("r{revision} of timeline {}: {why}", timeline.0);
                 let revision = Revision(revision);
-                let plan = inventory.plan(Target::Revision(revision)).map_err(failed)?;
+                let plan =
+                    inventory.plan(Target::Revision(revision)).map_err(|why| failed(why.text))?;
                 let keys = self.restore(&store.objects, &plan, Until::Revision(revision));
                 restored.insert(keys.map_err(failed)?);
             }

@@ -114,7 +114,7 @@ impl TakeOver {
         match message {
             Message::Raft(raft) => match to_etcd(&raft) {
                 Ok(message) => self.send(from, to, Packet::Raft(message)),
-                Err(why) if self.world.cx.model().is_mixed() => return Err(why),
+                Err(why) if self.world.cx.model().is_mixed() => return Err(why.text),
                 Err(_) => {}
             },
             Message::LeaseAsk(ask) => self.send(from, to, Packet::LeaseAsk(ask)),

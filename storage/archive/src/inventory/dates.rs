@@ -21,9 +21,10 @@
 
 use holdfast_core::entry::{EntryKind, codec};
 use holdfast_core::id::Position;
+use holdfast_core::store::Cause;
 use holdfast_core::time::SKEW_MS_MAX;
 
-use super::{Inventory, Object, Plan, Retention, Stretch, describe};
+use super::{Inventory, Object, Plan, Retention, Stretch, describe, refused};
 use crate::log_object::{Dated, LogObject};
 use crate::name::Moment;
 use crate::time::Time;
@@ -31,7 +32,7 @@ use crate::time::Time;
 /// A clock counts as broken if it differs from another one by more than this many milliseconds.
 pub(crate) const FAR_MS: u64 = 60 * 60 * 1000;
 
-pub type ReadLogObject<'a> = dyn Fn(&Object) -> Result<LogObject, String> + 'a;
+pub type ReadLogObject<'a> = dyn Fn(&Object) -> Result<LogObject, Cause> + 'a;
 
 /// The position in the log that corresponds to a time.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -171,15 +172,17 @@ impl<'h> Dates<'h> {
     }
 
     /// The objects that restore a time, as far as their names tell.
-    pub(crate) fn plan(&self, time: Time) -> Result<Plan, String> {
+    pub(crate) fn plan(&self, time: Time) -> Result<Plan, Cause> {
         // Ignore completion records that are dated later than the entries after the gap: their
         // clock was ahead.
         let is_unknown = |base: &&Object| self.known.iter().all(|one| one.at != base.name.end().at);
         let Some(base) = self.base_for(time).or(self.inventory.bases().first().filter(is_unknown))
         else {
             return Err(match self.inventory.stretches().first() {
-                Some(one) => format!("its history begins later, with {}", describe(&one.first)),
-                None => "there is no snapshot in it yet".to_owned(),
+                Some(one) => {
+                    refused(format!("its history begins later, with {}", describe(&one.first)))
+                }
+                None => refused("there is no snapshot in it yet"),
             });
         };
         let first = base.name.end();
@@ -193,7 +196,7 @@ impl<'h> Dates<'h> {
         match enough {
             Some(enough) => logs.truncate(enough + 1),
             None if time <= end.time => {}
-            None => return Err(incomplete(self.inventory, &end)),
+            None => return Err(refused(incomplete(self.inventory, &end))),
         }
         Ok(Plan { base: *base, logs })
     }
@@ -238,7 +241,7 @@ impl Inventory {
         time: Time,
         now: Time,
         read: &ReadLogObject<'_>,
-    ) -> Result<Located, String> {
+    ) -> Result<Located, Cause> {
         let dates = Dates::of(self);
         let Plan { base, logs: needed } = dates.plan(time)?;
         let first = base.name.end();
@@ -267,7 +270,7 @@ impl Inventory {
             let end = logs.last().unwrap_or(&base).name.end();
             let record = recorded(self, end.at).filter(|recorded| *recorded >= time).min();
             let Some(proof) = next.map(|next| rest[next].time).or(record) else {
-                return Err(incomplete(self, &Moment { time: last.time, ..end }));
+                return Err(refused(incomplete(self, &Moment { time: last.time, ..end })));
             };
             // If the clock was still ahead when the archive ended, no later step back reveals that.
             // So compare with `now`.
@@ -303,7 +306,7 @@ fn entries(
     mut from: Position,
     time: Time,
     read: &ReadLogObject<'_>,
-) -> Result<Vec<Reading>, String> {
+) -> Result<Vec<Reading>, Cause> {
     let mut readings: Vec<Reading> = Vec::new();
     for (place, log) in logs.iter().enumerate() {
         let is_extra = place >= needed && readings.last().is_some_and(|last| last.time > time);
@@ -325,11 +328,11 @@ fn entries(
     Ok(readings)
 }
 
-fn unknown(time: Time) -> String {
-    format!(
+fn unknown(time: Time) -> Cause {
+    refused(format!(
         "the leader's clock was wrong around {time}, so the times of the changes are unknown; \
          choose another time, or use --to-revision"
-    )
+    ))
 }
 
 #[cfg(test)]

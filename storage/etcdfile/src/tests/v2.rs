@@ -39,7 +39,7 @@ fn v2_members_come_from_the_snapshot_and_the_log_up_to_the_databases_last_entry(
     for (consistent_index, wanted) in [(0, &["two"][..]), (5, &["two", "one"])] {
         let store = V2Store::of_snapshot(&snapshot_file(STORE.as_bytes())).expect("it is sound");
         let mut state = State { consistent_index, ..State::default() };
-        assert_eq!(store.catch_up(&log(), &mut state), Ok(2));
+        assert_eq!(store.catch_up(&log(), &mut state).expect("it is sound"), 2);
         let names: Vec<&str> = state.members.iter().map(|member| member.name.as_str()).collect();
         assert_eq!(names, wanted);
         assert!(state.members[0].is_learner);
@@ -77,7 +77,7 @@ fn a_mutated_store_causes_no_panic_and_shows_no_value() {
         let store = V2Store::of_snapshot(&snapshot_file(&store));
         let keys = store.and_then(|store| store.catch_up(&log, &mut State::default()));
         counts[usize::from(keys.is_ok())] += 1;
-        assert!(!keys.err().unwrap_or_default().contains("secret"));
+        assert!(!keys.is_err_and(|why| why.to_string().contains("secret")));
     }
     assert!(counts.iter().all(|count| *count > 100), "refused and accepted: {counts:?}");
     let deep = format!("{}{}", r#"{"Children":{"a":"#.repeat(10_000), "}}".repeat(10_000));

@@ -13,6 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
+use crate::error::Error;
+
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct Request {
     #[prost(string, tag = "2")]
@@ -60,9 +62,12 @@ struct Node {
 }
 
 impl Keys {
-    pub(super) fn of_json(store: &Value) -> Result<Self, String> {
+    pub(super) fn of_json(store: &Value) -> Result<Self, Error> {
         let index = store["CurrentIndex"].as_i64().and_then(|index| u64::try_from(index).ok());
-        let mut keys = Self { index: index.ok_or("its store has no index")?, ..Self::default() };
+        let mut keys = Self {
+            index: index.ok_or_else(|| Error::malformed("its store has no index"))?,
+            ..Self::default()
+        };
         let mut directories = vec![(Vec::<u8>::new(), &store["Root"])];
         while let Some((directory, json)) = directories.pop() {
             for (name, json) in children(json) {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use holdfast_archive::catalog::Catalog;
 use holdfast_archive::inventory::Stretch;
+use holdfast_core::store::Cause;
 use holdfast_member::archive::wall_clock;
 use holdfast_tls::secrets::hidden;
 use serde_json::{Value, json};
@@ -19,9 +20,10 @@ pub struct ArchiveTimes(Background);
 
 impl ArchiveTimes {
     /// `list` may block.
-    pub fn new(list: impl Fn() -> Result<Catalog, String> + Send + Sync + 'static) -> ArchiveTimes {
+    pub fn new(list: impl Fn() -> Result<Catalog, Cause> + Send + Sync + 'static) -> ArchiveTimes {
         ArchiveTimes(Background::new(AGE_MIN, move || {
-            list().map_or_else(|why| json!({ "error": hidden(&why) }), |catalog| times(&catalog))
+            list()
+                .map_or_else(|why| json!({ "error": hidden(&why.text) }), |catalog| times(&catalog))
         }))
     }
 

@@ -15,10 +15,13 @@ use std::path::PathBuf;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use holdfast_core::store::Cause;
 use http::Uri;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key};
 use tracing::warn;
 use url::Url;
+
+use crate::datadir::cause::unfit;
 
 pub struct Settings(BTreeMap<String, OsString>);
 
@@ -44,12 +47,13 @@ impl Settings {
     ///
     /// # Errors
     /// A variable or the name of the bucket cannot be used.
-    pub fn builder(&self, bucket: &str) -> Result<AmazonS3Builder, String> {
+    pub fn builder(&self, bucket: &str) -> Result<AmazonS3Builder, Cause> {
         let mut builder = AmazonS3Builder::new();
         for name in self.0.keys().filter(|name| name.starts_with("AWS_")) {
             let Ok(key) = name.to_ascii_lowercase().parse::<Key>() else { continue };
             let value = checked(key, name, self.text(name).unwrap_or_default());
-            builder = builder.with_config(key, value.map_err(|why| format!("{name} {why}"))?);
+            builder =
+                builder.with_config(key, value.map_err(|why| unfit(format!("{name} {why}")))?);
         }
         check_hosts(&builder, bucket)?;
         Ok(builder.with_bucket_name(bucket))
@@ -103,7 +107,7 @@ fn url(text: &str) -> Option<Url> {
 }
 
 /// Checks the URLs that the S3 client makes of the bucket and the region.
-fn check_hosts(builder: &AmazonS3Builder, bucket: &str) -> Result<(), String> {
+fn check_hosts(builder: &AmazonS3Builder, bucket: &str) -> Result<(), Cause> {
     let value = |key| builder.get_config_value(&key);
     let has = |key| value(key).is_some();
     let is_made_of = |text: &str, others: &str| {
@@ -113,12 +117,12 @@ fn check_hosts(builder: &AmazonS3Builder, bucket: &str) -> Result<(), String> {
     let is_aws = is_on(builder, Key::S3Express) || !(has(Key::Endpoint) || has(Key::S3Endpoint));
     // Ceph writes the bucket of a tenant as `tenant:bucket`.
     if !is_made_of(bucket, "-_.:") || (is_aws && !fits_host(bucket)) {
-        return Err("the name of a bucket has only letters, digits, dots and hyphens".to_owned());
+        return Err(unfit("the name of a bucket has only letters, digits, dots and hyphens"));
     }
     let asks_sts = has(Key::WebIdentityTokenFile) && !has(Key::StsEndpoint);
     match value(Key::Region) {
         Some(region) if (is_aws || asks_sts) && !fits_host(&region) => {
-            Err("AWS_REGION must be the name of a region, such as us-east-1".to_owned())
+            Err(unfit("AWS_REGION must be the name of a region, such as us-east-1"))
         }
         _ => Ok(()),
     }
@@ -167,8 +171,11 @@ mod tests {
         };
         assert_eq!(check("eu-west-1", "my.bucket-1"), None);
         for wrong in ["a b", "xn--a", "a:b", "a#", "\"a\""] {
-            assert!(check(wrong, "a").is_some_and(|why| why.contains("AWS_REGION")), "{wrong}");
-            assert!(check("a", wrong).is_some_and(|why| why.contains("bucket")), "{wrong}");
+            assert!(
+                check(wrong, "a").is_some_and(|why| why.text.contains("AWS_REGION")),
+                "{wrong}"
+            );
+            assert!(check("a", wrong).is_some_and(|why| why.text.contains("bucket")), "{wrong}");
         }
     }
 }

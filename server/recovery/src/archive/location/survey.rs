@@ -8,15 +8,13 @@
 
 use holdfast_archive::name::{BASES, COMPLETE, Content, OWNERS, Timeline};
 use holdfast_core::id::Index;
+use holdfast_core::store::Cause;
 
 use super::{Contents, Folder};
 
 impl Folder {
     /// Lists what [`holdfast_archive::catalog::Listing::surveyed`] selects.
-    pub(crate) async fn survey(
-        &self,
-        scope: Option<(Timeline, Index)>,
-    ) -> Result<Contents, String> {
+    pub(crate) async fn survey(&self, scope: Option<(Timeline, Index)>) -> Result<Contents, Cause> {
         let timelines = match scope {
             Some((timeline, _)) => vec![timeline],
             None => [Timeline::FIRST].into_iter().chain(self.later_timelines().await?).collect(),
@@ -42,7 +40,7 @@ impl Folder {
     }
 
     /// The timelines that have a folder of their own.
-    async fn later_timelines(&self) -> Result<Vec<Timeline>, String> {
+    async fn later_timelines(&self) -> Result<Vec<Timeline>, Cause> {
         let store = &self.place.store;
         let timeline = |folder: &str| {
             let timeline = Timeline(folder.parse().ok()?);

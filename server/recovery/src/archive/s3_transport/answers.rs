@@ -16,6 +16,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use holdfast_core::store::{Cause, FaultKind};
 use http::{Method, Response, StatusCode};
 use object_store::client::HttpRequest;
 use object_store::path::Path;
@@ -71,7 +72,7 @@ impl Asked {
     }
 
     /// Checks an answer. Returns the answer to pass to the S3 client, or why the request failed.
-    pub fn checked(&self, answer: Response<Bytes>) -> Result<Response<Bytes>, String> {
+    pub fn checked(&self, answer: Response<Bytes>) -> Result<Response<Bytes>, Cause> {
         let (mut head, body) = answer.into_parts();
         if !head.status.is_success() {
             let reason = self.reason(&elements(&body).unwrap_or_default());
@@ -94,14 +95,16 @@ impl Asked {
     }
 
     /// The elements of a document whose root's name begins with `root`.
-    fn document(&self, body: &[u8], root: &str) -> Result<Vec<Element>, String> {
-        let foreign = || "the answer is not one of S3: check AWS_ENDPOINT_URL".to_owned();
+    fn document(&self, body: &[u8], root: &str) -> Result<Vec<Element>, Cause> {
+        let foreign = || rejected("the answer is not one of S3: check AWS_ENDPOINT_URL");
         let elements = elements(body).ok_or_else(foreign)?;
         if elements.iter().any(|element| element.text.len() > TEXT_BYTES_MAX) {
-            return Err(format!("the answer has a value of more than {TEXT_BYTES_MAX} bytes"));
+            return Err(rejected(format!(
+                "the answer has a value of more than {TEXT_BYTES_MAX} bytes"
+            )));
         }
         match elements.last().map(|root| root.name.as_str()) {
-            Some("Error") => Err(self.reason(&elements)),
+            Some("Error") => Err(rejected(self.reason(&elements))),
             Some(name) if name.starts_with(root) => Ok(elements),
             _ => Err(foreign()),
         }
@@ -120,28 +123,28 @@ impl Asked {
     }
 
     /// Checks the answer to a bulk delete. Fails if any existing object was not deleted.
-    fn deleted(&self, elements: &[Element]) -> Result<Bytes, String> {
+    fn deleted(&self, elements: &[Element]) -> Result<Bytes, Cause> {
         let mut failed = items(elements).filter(|item| {
             text_of(item, "Error").is_some() && text_of(item, "Code") != Some("NoSuchKey")
         });
         match failed.next() {
             None => Ok("<DeleteResult><Deleted><Key>all</Key></Deleted></DeleteResult>".into()),
-            Some(first) => Err(format!(
+            Some(first) => Err(rejected(format!(
                 "{} objects were not deleted, such as {}: {}",
                 failed.count() + 1,
                 text_of(first, "Key").unwrap_or_default(),
                 self.reason(first)
-            )),
+            ))),
         }
     }
 }
 
 /// Removes the keys that the S3 client cannot represent from a page of a listing. No object of an
 /// archive has such a key.
-fn listing(body: &[u8], elements: &[Element]) -> Result<Bytes, String> {
+fn listing(body: &[u8], elements: &[Element]) -> Result<Bytes, Cause> {
     let has_token = text_of(elements, "NextContinuationToken").is_some_and(|it| !it.is_empty());
     if text_of(elements, "IsTruncated") == Some("true") && !has_token {
-        return Err("a listing is cut off: the store must support ListObjectsV2".to_owned());
+        return Err(rejected("a listing is cut off: the store must support ListObjectsV2"));
     }
     let (mut kept, mut from) = (Vec::with_capacity(body.len()), 0);
     for item in items(elements) {
@@ -156,22 +159,26 @@ fn listing(body: &[u8], elements: &[Element]) -> Result<Bytes, String> {
     Ok(kept.into())
 }
 
-fn session(elements: &[Element]) -> Result<(), String> {
+fn session(elements: &[Element]) -> Result<(), Cause> {
     let is_header = |one: &&Element| matches!(&*one.name, "SessionToken" | "AccessKeyId");
     match elements.iter().filter(is_header).any(|one| one.text.contains(char::is_control)) {
-        true => Err("the credentials of the session have a control character".to_owned()),
+        true => Err(rejected("the credentials of the session have a control character")),
         false => Ok(()),
     }
 }
 
 /// Checks that a token or role name is safe to put into a header or a URL.
-fn word(body: &[u8]) -> Result<Bytes, String> {
+fn word(body: &[u8]) -> Result<Bytes, Cause> {
     let word = body.trim_ascii();
     let fits = |byte: &u8| byte.is_ascii_alphanumeric() || b"+=,.@_-/:~".contains(byte);
     match word.len() <= TEXT_BYTES_MAX && word.iter().all(fits) {
         true => Ok(Bytes::copy_from_slice(word)),
-        false => Err("the answer is neither a token nor the name of a role".to_owned()),
+        false => Err(rejected("the answer is neither a token nor the name of a role")),
     }
+}
+
+fn rejected(why: impl std::fmt::Display) -> Cause {
+    FaultKind::Protocol.because(why)
 }
 
 struct Element {
@@ -253,7 +260,7 @@ mod tests {
 
     use super::*;
 
-    fn checked(kind: Kind, body: &str) -> Result<Bytes, String> {
+    fn checked(kind: Kind, body: &str) -> Result<Bytes, Cause> {
         let answer = Response::new(Bytes::copy_from_slice(body.as_bytes()));
         Asked { kind, secrets: vec![Vec::new()] }.checked(answer).map(Response::into_body)
     }
@@ -287,7 +294,7 @@ mod tests {
             body in "\u{feff}{0,2}(<List>|<Delete>)?(</?(Key|Error|Code|List|Delete)/?>|//|&|;|é|<!--|-->|<){0,12}",
         ) {
             for kind in [Kind::List, Kind::DeleteMany, Kind::BeginUpload, Kind::Session, Kind::Word] {
-                prop_assert!(checked(kind, &body).err().is_none_or(|why| why.len() < 1000));
+                prop_assert!(checked(kind, &body).err().is_none_or(|why| why.text.len() < 1000));
             }
         }
     }

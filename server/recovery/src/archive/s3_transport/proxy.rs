@@ -12,9 +12,13 @@
 //! `https://s3.amazonaws.com` goes through the proxy, and one to `https://minio.internal` does not.
 
 pub use holdfast_client::http_proxy::Proxy;
-use holdfast_client::http_proxy::{in_network, ip, is_loopback};
+use holdfast_client::http_proxy::{ip, is_loopback};
+use holdfast_core::store::Cause;
 use http::Uri;
+use hyper_util::client::proxy::matcher::Matcher;
 use url::Url;
+
+use crate::datadir::cause::unfit;
 
 pub struct Proxies {
     secure: Option<Named>,
@@ -23,7 +27,7 @@ pub struct Proxies {
 }
 
 struct Named {
-    proxy: Result<Proxy, String>,
+    proxy: Result<Proxy, Cause>,
     is_on_loopback: bool,
 }
 
@@ -40,7 +44,7 @@ impl Proxies {
             let url = url_of(value);
             let is_on_loopback = url.as_ref().and_then(Url::host_str).is_some_and(is_loopback);
             let proxy = url.as_ref().and_then(Proxy::at);
-            let proxy = proxy.ok_or_else(|| format!("{name} is no HTTP proxy: {form}"));
+            let proxy = proxy.ok_or_else(|| unfit(format!("{name} is no HTTP proxy: {form}")));
             let scheme = value.split_once("://").map(|(scheme, _)| scheme.to_lowercase());
             let is_for_http = matches!(scheme.as_deref(), None | Some("http" | "https"));
             let counts = is_for_http || !name.eq_ignore_ascii_case("all_proxy");
@@ -50,15 +54,14 @@ impl Proxies {
         Proxies { secure: proxy("https_proxy"), plain: proxy("http_proxy"), exceptions }
     }
 
-    pub fn of(&self, uri: &Uri) -> Result<Option<&Proxy>, String> {
+    pub fn of(&self, uri: &Uri) -> Result<Option<&Proxy>, Cause> {
         let host = uri.host().unwrap_or_default().to_lowercase();
-        let mut exceptions = self.exceptions.split([',', ' ']).filter(|one| !one.is_empty());
-        if exceptions.any(|exception| covers(exception, &host, super::port_of(uri))) {
+        if is_excepted(&self.exceptions, uri) {
             return Ok(None);
         }
         let named = if super::is_secure(uri) { &self.secure } else { &self.plain };
         let named = named.as_ref().filter(|named| named.is_on_loopback || !is_loopback(&host));
-        named.map(|named| named.proxy.as_ref().map_err(String::clone)).transpose()
+        named.map(|named| named.proxy.as_ref().map_err(Cause::clone)).transpose()
     }
 }
 
@@ -67,22 +70,17 @@ fn url_of(text: &str) -> Option<Url> {
     Url::parse(&format!("{scheme}{text}")).ok()
 }
 
-/// Whether an item of `NO_PROXY` covers a server. An item is `*`, a network, or an address or a
-/// domain with an optional port.
-fn covers(exception: &str, host: &str, port: u16) -> bool {
-    if let Some((network, bits)) = exception.split_once('/') {
-        return in_network(host, network, bits);
-    }
-    let name = exception.strip_suffix(&format!(":{port}")).filter(|_| ip(exception).is_none());
-    let name = name.unwrap_or(exception);
-    let domain = name.trim_start_matches(['*', '.']);
-    match ip(host) {
-        _ if name == "*" => true,
-        Some(host) => ip(name) == Some(host),
-        None => {
-            host.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
+/// Whether `NO_PROXY` covers a server. The matcher knows no ports, spaces, brackets or `*.domain`,
+/// and its `*` covers no address. So the items are rewritten first.
+fn is_excepted(exceptions: &str, uri: &Uri) -> bool {
+    let port = format!(":{}", super::port_of(uri));
+    let items = exceptions.split([',', ' ']).map(|item| {
+        match item.strip_suffix(&port).filter(|_| ip(item).is_none()).unwrap_or(item) {
+            "*" => "*,0.0.0.0/0,::/0,".to_owned(),
+            name => name.trim_start_matches(['*', '.']).replace(['[', ']'], "") + ",",
         }
-    }
+    });
+    Matcher::builder().all("proxy").no(String::from_iter(items)).build().intercept(uri).is_none()
 }
 
 #[cfg(test)]
@@ -133,6 +131,10 @@ mod tests {
     fn no_proxy_matches_domains_addresses_and_networks() {
         for (exceptions, url, is_direct) in [
             ("*", "http://s3", true),
+            ("*", "http://10.1.2.3", true),
+            ("*:80", "http://[fd12::1]", true),
+            ("x *.example.org", "http://s3.example.org", true),
+            ("", "http://s3", false),
             ("x, Example.org", "http://s3.example.org", true),
             (".example.org", "http://example.org", true),
             ("example.org", "http://badexample.org", false),

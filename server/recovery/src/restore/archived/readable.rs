@@ -11,9 +11,11 @@ use std::rc::Rc;
 
 use holdfast_archive::inventory::{Inventory, Object, Plan, Target};
 use holdfast_archive::name::Timeline;
+use holdfast_core::store::Cause;
 
-use super::Archived;
+use super::{Archived, unreadable};
 use crate::archive::keys::OTHER_KEYS;
+use crate::datadir::cause::unfit;
 
 impl Archived {
     /// Whether the archive is encrypted, and no secret key was given.
@@ -35,7 +37,7 @@ impl Archived {
     ///
     /// # Errors
     /// The header cannot be read.
-    pub fn opens(&self, object: &Object) -> Result<bool, String> {
+    pub fn opens(&self, object: &Object) -> Result<bool, Cause> {
         let Some(keys) = &self.keys else { return Ok(true) };
         let found = self.found(object);
         if !found.is_encrypted() {
@@ -44,19 +46,19 @@ impl Archived {
         match keys.open(self.download(&found)?) {
             Ok(_) => Ok(true),
             Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(false),
-            Err(error) => Err(format!("{}: {error}", object.name)),
+            Err(error) => Err(unreadable(object, error)),
         }
     }
 
     /// Finds a way to the target of `plan` that the given keys open.
-    pub(super) fn fit_to_keys(&self, plan: Plan, target: Target) -> Result<Plan, String> {
+    pub(super) fn fit_to_keys(&self, plan: Plan, target: Target) -> Result<Plan, Cause> {
         let end = |plan: &Plan| plan.logs.last().unwrap_or(&plan.base).name.end().at;
         let own = self.readable(plan.base.name.timeline).plan(target).ok();
         own.filter(|own| target != Target::Newest || end(own) == end(&plan)).ok_or_else(|| {
-            format!(
+            unfit(format!(
                 "that moment is {OTHER_KEYS}. `snapshot list` with --archive-keys shows what the \
                  given keys can restore"
-            )
+            ))
         })
     }
 }

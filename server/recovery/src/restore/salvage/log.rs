@@ -13,7 +13,7 @@ use holdfast_core::entry::Entry;
 use holdfast_core::id::{Index, Position};
 use holdfast_core::message::repair::Fragment;
 use holdfast_core::node::repair::{Fragments, UNKNOWN_END};
-use holdfast_core::store::{Fault, FaultKind, Mark};
+use holdfast_core::store::{Cause, Fault, FaultKind, Mark};
 use holdfast_storage::disk::Disk;
 use holdfast_storage::engine::EngineIdentity;
 use holdfast_storage::wal::{LogInspection, Salvage, Wal, WalOptions};
@@ -40,7 +40,7 @@ impl ReadableLog {
         files: &MemberFiles,
         owner: Option<EngineIdentity>,
         after: Position,
-    ) -> Result<ReadableLog, String> {
+    ) -> Result<ReadableLog, Cause> {
         let (disk, own) = (files.disk(), owner.filter(|_| check_id(&files.folder).is_ok()));
         let reopen = |own| Wal::reopen(&disk, log_identity(own), WalOptions::default(), after).ok();
         let mut log = match own.and_then(reopen) {
@@ -57,7 +57,7 @@ impl ReadableLog {
                 ReadableLog { entries, unverified, last, has_end: has_end && last >= after.index }
             }
         };
-        log.add_earlier_loss(&disk, after).map_err(|fault| fault.to_string())?;
+        log.add_earlier_loss(&disk, after)?;
         // Entries of an earlier term than the checkpoint's were replaced by a snapshot.
         log.entries.retain(|_, entry| entry.at.term >= after.term);
         Ok(log)
@@ -68,9 +68,9 @@ impl ReadableLog {
         files: &MemberFiles,
         owner: Option<EngineIdentity>,
         mark: Mark,
-    ) -> Result<Option<ReadableLog>, String> {
+    ) -> Result<Option<ReadableLog>, Cause> {
         let listed =
-            files.disk().list("wal").map_err(|error| format!("cannot list the log: {error}"))?;
+            files.disk().list("wal").map_err(|error| Cause::disk("cannot list the log", error))?;
         if listed.iter().map(|(_, len)| len).sum::<u64>() > WHOLE_BYTES_MAX {
             return Ok(None);
         }
@@ -133,20 +133,20 @@ pub(in crate::restore) fn inspect_log(
     files: &MemberFiles,
     owner: Option<EngineIdentity>,
     after: Position,
-) -> Result<LogInspection, String> {
+) -> Result<LogInspection, Cause> {
     let lost = |cause: String| {
         let damaged =
             vec![Fault::of(FaultKind::DamagedLog, "cannot read a part of the log", "wal", cause)];
         Ok(LogInspection { damaged, ..LogInspection::default() })
     };
     if let Err(why) = check_id(&files.folder) {
-        return lost(why);
+        return lost(why.text);
     }
     let Some(owner) = owner else { return lost("the log is missing".into()) };
     match LogInspection::new(&files.disk(), &log_identity(owner), after.index.next()..=UNKNOWN_END)
     {
         Ok(log) => Ok(log),
-        Err(fault) if fault.kind == FaultKind::NewerFormat => Err(fault.to_string()),
+        Err(fault) if fault.kind == FaultKind::NewerFormat => Err(fault.into()),
         Err(fault) => lost(format!("{}: {}", fault.place, fault.cause)),
     }
 }

@@ -24,7 +24,7 @@ use holdfast_core::entry::command::Command;
 use holdfast_core::id::{Index, LeaseId, Position, Revision};
 use holdfast_core::limits::Limits;
 use holdfast_core::machine::{self, Applied, Machine};
-use holdfast_core::store::{Batch, Mark, Store, View};
+use holdfast_core::store::{Batch, Cause, Mark, Store, View};
 use holdfast_storage::engine::Inspection;
 
 use super::log::ReadableLog;
@@ -55,7 +55,7 @@ pub(super) struct Replayed {
 ///
 /// # Errors
 /// An entry is of a newer release.
-pub(super) fn replay(state: &mut Inspection, mut log: ReadableLog) -> Result<Replayed, String> {
+pub(super) fn replay(state: &mut Inspection, mut log: ReadableLog) -> Result<Replayed, Cause> {
     let doubts = std::mem::take(&mut state.doubtful).into_iter().map(|key| (key, Doubt::Index));
     let out = Replayed { doubts: doubts.collect(), ..Replayed::default() };
     let is_exact = state.has_mark && state.has_tables && !state.may_lack_keys;
@@ -68,7 +68,7 @@ pub(super) fn replay(state: &mut Inspection, mut log: ReadableLog) -> Result<Rep
     let mut replay = Replay { state, machine, exact_upto, ended: BTreeMap::new(), out };
     for (index, entry) in std::mem::take(&mut log.entries) {
         replay.skip(next..index, &log);
-        for command in commands_of(&entry).map_err(|fault| fault.to_string())? {
+        for command in commands_of(&entry)? {
             replay.apply(entry.at, &command);
         }
         replay.machine.skip(entry.at, replay.state);

@@ -2,6 +2,7 @@
 
 use holdfast_core::entry::Entry;
 use holdfast_core::id::{ClusterId, Index, Revision};
+use holdfast_core::store::FaultKind;
 
 use super::*;
 use crate::inventory::Target;
@@ -80,7 +81,7 @@ impl Example {
     fn locate(&self, seconds: u64) -> Result<Located, String> {
         let read = |log: &Object| {
             let log_object = self.log_objects.iter().find(|log_object| log_object.is(&log.name));
-            log_object.cloned().ok_or_else(|| "it is damaged".to_owned())
+            log_object.cloned().ok_or_else(|| FaultKind::DamagedSource.because("it is damaged"))
         };
         let located = self.inventory().locate(at(seconds), at(1000), &read)?;
         let end = located.plan.logs.last().unwrap_or(&located.plan.base).name.end().at;
@@ -238,7 +239,7 @@ fn a_stretch_without_known_times_lists_no_time_of_a_log_object_without_a_snapsho
 }
 
 #[test]
-fn a_stretch_without_known_times_lists_the_first_time_of_the_next_one() {
+fn a_stretch_written_under_a_wrong_clock_is_dated_at_the_start_of_the_next_stretch() {
     let archive = Example::default().base(YEAR).log_object(&[YEAR + 1]);
     let archive = archive.gap(5).base(YEAR + 2).log_object(&[50]).log_object(&[90]);
     assert_eq!(archive.listed(), [(at(50), at(50)), (at(50), at(90))]);
