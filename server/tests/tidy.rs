@@ -76,6 +76,7 @@ const FOLDER_ENTRIES_MAX: usize = 18;
 const FILE_LINES_MAX: usize = 800;
 const FUNCTION_LINES_MAX: usize = 70;
 const FILE_BYTES_MAX: u64 = 256 << 10;
+const UNTYPED_RESULTS_MAX: usize = 217;
 
 fn root() -> PathBuf {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -408,6 +409,20 @@ fn no_decision_depends_on_the_text_of_an_error() {
         offenders.extend(found.map(|search| format!("{name}: {search}")));
     }
     assert_none("searches in the text of an error; give the error a kind", &offenders);
+}
+
+/// An error that is only a text has lost its kind, so no caller can decide by it.
+#[test]
+fn few_results_have_a_text_as_their_error() {
+    let is_untyped = |line: &&str| {
+        line.split_once("Result<").is_some_and(|(_, rest)| rest.contains(", String>"))
+    };
+    let sources = product_sources();
+    let lines = sources.iter().flat_map(|(_, code)| code.lines()).filter(is_untyped).count();
+    assert!(
+        lines <= UNTYPED_RESULTS_MAX,
+        "{lines} lines have `Result<_, String>`: return a `Cause`"
+    );
 }
 
 /// The `what` of a fault is the message of the member's last log line.
