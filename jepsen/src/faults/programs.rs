@@ -144,8 +144,8 @@ impl Programs {
                 if self.file_systems.is_empty() { FileSystem::Ext4.probe(scratch) } else { Ok(()) }
             }
             Fault::SlowDisk | Fault::FullDisk => disk::probe(),
-            Fault::LateMount if !self.present.knows("--experimental-auto-replace") => {
-                Err("it needs a program with --experimental-auto-replace".into())
+            Fault::LateMount if !self.present.knows("--auto-replace") => {
+                Err("it needs a program with --auto-replace".into())
             }
             Fault::LateMount => mounts::probe(scratch),
             Fault::RunningCopy | Fault::UnpackedBackup => {

@@ -287,11 +287,10 @@ impl<'a> Testbed<'a> {
             // With so few entries kept, a member that was away for a few seconds needs a snapshot.
             ("--snapshot-catchup-entries", Some("100".to_owned())),
             ("--archive-url", self.archive().map(|folder| folder.display().to_string())),
-            // Uses the `--experimental-` names, because earlier releases know no others.
-            ("--experimental-edge-threads", Some(plan.edge_threads.to_string())),
-            ("--experimental-disk-driver", plan.has_thread_pool().then(|| "pool".to_owned())),
-            ("--experimental-auto-replace", plan.has_auto_replace.then(|| "true".to_owned())),
-            ("--experimental-scrub-interval", has_damage.then(|| "1s".to_owned())),
+            ("--edge-threads", Some(plan.edge_threads.to_string())),
+            ("--disk-driver", plan.has_thread_pool().then(|| "pool".to_owned())),
+            ("--auto-replace", plan.has_auto_replace.then(|| "true".to_owned())),
+            ("--scrub-interval", has_damage.then(|| "1s".to_owned())),
         ];
         // A flag that the user gives is left out, because its two names must not disagree.
         let is_given = |flag: &str| {

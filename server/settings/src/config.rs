@@ -269,7 +269,7 @@ type Variables = Vec<(String, String)>;
 
 /// Whether a member would take a setting from the variable with this name.
 pub fn is_setting(variable: &str) -> bool {
-    let flag = flags::of_variable(variable).and_then(|name| flags::find(&name));
+    let flag = flags::set_by(variable);
     // `ETCD_VERSION` is no setting: scripts often use it for the release that they download.
     flag.is_some_and(|flag| flag.standing == flags::Support::Served && flag.name != "version")
 }
@@ -290,9 +290,7 @@ fn decoded(
         .filter(|(name, _)| name.starts_with("ETCD_"));
     let env = ours.map(|(name, value)| match value.into_string() {
         Ok(value) => Ok((name, value)),
-        Err(_) if flags::of_variable(&name).is_some_and(|flag| flags::find(&flag).is_some()) => {
-            Err(refused(&format!("the variable {name}")))
-        }
+        Err(_) if flags::set_by(&name).is_some() => Err(refused(&format!("the variable {name}"))),
         // No flag reads this variable. It is kept only to warn that its name may be misspelt.
         Err(value) => Ok((name, value.to_string_lossy().into_owned())),
     });

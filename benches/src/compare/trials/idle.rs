@@ -74,8 +74,7 @@ impl Trial<'_> {
     }
 
     fn start(&self, data: &Path) -> Result<Cluster, String> {
-        let edges =
-            (self.side == Side::Holdfast).then(|| "--experimental-edge-threads=8".to_owned());
+        let edges = (self.side == Side::Holdfast).then(|| "--edge-threads=8".to_owned());
         let flags = (Vec::from_iter(edges), self.tls.clone());
         let cluster = Cluster::start_with(self.side, self.binary, (data, MEMBERS), flags)?;
         let load = Config::new(Op::Load, &cluster.endpoints()[..1]);

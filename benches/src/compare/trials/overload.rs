@@ -107,7 +107,7 @@ impl Trial<'_> {
         let (side, binary) = self.side;
         let mut flags = vec![format!("--quota-backend-bytes={}", 64_u64 << 30)];
         if side == Side::Holdfast {
-            flags.push(format!("--experimental-memory-bytes={BUDGET_BYTES}"));
+            flags.push(format!("--memory-bytes={BUDGET_BYTES}"));
         }
         if self.group.is_some() {
             // Without compaction, ten minutes of large puts would fill the disk.

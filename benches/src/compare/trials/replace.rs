@@ -72,9 +72,7 @@ pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
 
 fn load(side: Side, binary: &Path, data: &Path, pods: &Config) -> Result<Cluster, String> {
     let mut flags = vec![format!("--quota-backend-bytes={}", 64_u64 << 30)];
-    flags.extend(
-        (side == Side::Holdfast).then(|| format!("--experimental-memory-bytes={}", 4_u64 << 30)),
-    );
+    flags.extend((side == Side::Holdfast).then(|| format!("--memory-bytes={}", 4_u64 << 30)));
     let cluster = Cluster::start_with(side, binary, (data, 3), (flags, None))?;
     let endpoints = cluster.endpoints().to_vec();
     let load = Config { op: Op::Load, endpoints, conns: 3, inflight: 3, ..pods.clone() };

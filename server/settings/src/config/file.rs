@@ -220,12 +220,7 @@ impl FileSettings {
             let Some(text) = text_of(flag, &setting.value)? else { return Ok(()) };
             self.values.push((flag, text));
         }
-        let earlier = self.lines.insert(flag.name, setting.line);
-        if let Some(line) = earlier.filter(|_| super::flags::ONCE_EXPERIMENTAL.contains(&flag.name))
-        {
-            let warning = format!("{} replaces the same setting in line {line}", setting.key);
-            self.warnings_by_line.push((setting.line, warning));
-        }
+        self.lines.insert(flag.name, setting.line);
         Ok(())
     }
 

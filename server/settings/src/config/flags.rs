@@ -6,7 +6,7 @@ mod documented;
 mod names;
 pub(super) mod removed;
 
-pub use names::{ONCE_EXPERIMENTAL, find, nearest, nearest_flag, of_variable, variable};
+pub use names::{find, nearest, nearest_flag, of_variable, set_by, variable};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -44,6 +44,13 @@ pub struct Flag {
     pub default: &'static str,
     /// The text for `--help`, or for the warning.
     pub help: &'static str,
+}
+
+impl Flag {
+    /// Whether etcd lacks the flag. The help of each such flag says so.
+    pub fn is_own(&self) -> bool {
+        self.help.contains("Holdfast's own")
+    }
 }
 
 const fn flag(

@@ -120,12 +120,12 @@ fn split(arg: &str) -> Result<Option<(&str, Option<&str>)>, ConfigError> {
     }))
 }
 
-/// The flag with this name, or with this old name from etcd 3.6, which manifests still use.
+/// The flag with this name, or with this name behind `experimental-`, which manifests still use.
 fn known(name: &str, warnings: &mut Vec<String>) -> Result<&'static Flag, ConfigError> {
     if let Some(flag) = flags::find(name) {
         return Ok(flag);
     }
-    if let Some(flag) = removed::renamed(name).and_then(flags::find) {
+    if let Some(flag) = removed::renamed(name) {
         warnings.push(format!("--{name} is now --{}, and is read as that", flag.name));
         return Ok(flag);
     }
@@ -302,7 +302,7 @@ impl Values {
             env.iter().filter(|(name, value)| name.starts_with("ETCD_") && !value.is_empty());
         for (variable, value) in given {
             let name = flags::of_variable(variable).unwrap_or_default();
-            if let Some(flag) = removed::renamed(&name).and_then(flags::find) {
+            if let Some(flag) = removed::renamed(&name) {
                 old.push((flag, variable, value));
                 continue;
             }
@@ -320,14 +320,7 @@ impl Values {
                 Some(flag) => used.push((flag, variable, value)),
             }
         }
-        for &(flag, variable, value) in &used {
-            let mut repeats =
-                used.iter().filter(|other| other.0.name == flag.name && other.1 != variable);
-            if let Some((_, other, _)) = repeats.find(|repeated| repeated.2 != value) {
-                let message =
-                    format!("{variable} and {other} are one setting, and differ: unset one");
-                return Err(ConfigError::unfit(message));
-            }
+        for (flag, variable, value) in used {
             let value = unsigned(flag, value);
             check(flag, value).map_err(|error| invalid(variable, value, &error))?;
             self.set(flag, value);
@@ -338,8 +331,8 @@ impl Values {
         Ok(())
     }
 
-    /// Reads a variable that has its old name from etcd 3.6. etcd 3.7 ignores such a variable, so a
-    /// bad value only causes a warning.
+    /// Reads a variable with the prefix `EXPERIMENTAL_`. etcd 3.7 ignores such a variable, so a bad
+    /// value only causes a warning.
     fn take_old(&mut self, flag: &'static Flag, variable: &str, value: &str) {
         let new = flags::variable(flag.name);
         let why = match check(flag, value) {

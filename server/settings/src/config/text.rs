@@ -6,7 +6,7 @@ use std::fmt::Write;
 
 use holdfast_net::wire::SERVER_VERSION;
 
-use super::flags::{FLAGS, ONCE_EXPERIMENTAL, Support};
+use super::flags::{FLAGS, Support};
 
 /// The commit of this build, if the variable `HOLDFAST_GIT_SHA` was set when it was built.
 pub const GIT_SHA: &str = match option_env!("HOLDFAST_GIT_SHA") {
@@ -42,10 +42,6 @@ pub fn help() -> String {
         for flag in served.clone().filter(|flag| groups::title_of(flag.name) == *title) {
             let _ = writeln!(text, "  --{} '{}'\n    {}", flag.name, flag.default, flag.help);
         }
-    }
-    text.push_str("\nOther names of the flags above:\n");
-    for name in ONCE_EXPERIMENTAL {
-        let _ = writeln!(text, "  --experimental-{name} is --{name}");
     }
     text.push_str("\nAccepted with a warning until they take effect:\n");
     for flag in FLAGS.iter().filter(|flag| flag.standing == Support::Accepted) {

@@ -34,8 +34,8 @@
   {{- $flags = append $flags (.name | replace "ETCD_" "--" | replace "_" "-" | lower) }}
 {{- end }}
 {{- range $flags }}
-  {{- $flag := splitList "=" . | first }}
-  {{- if regexMatch "^--(name|(data|wal)-dir|config-file|initial-(cluster|advertise).*|discovery.*|force-new-cluster|(experimental-)?auto-replace|await-takeover)$" $flag }}
+  {{- $flag := splitList "=" . | first | replace "--experimental-" "--" }}
+  {{- if regexMatch "^--(name|(data|wal)-dir|config-file|initial-(cluster|advertise).*|discovery.*|force-new-cluster|auto-replace|await-takeover)$" $flag }}
     {{- fail (print "extraArgs and extraEnv must not set " $flag ": the chart decides how a member finds its cluster") }}
   {{- else if eq $flag "--metrics-key-names" }}
     {{- fail "set monitoring.keyNames instead of --metrics-key-names" }}

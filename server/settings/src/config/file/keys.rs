@@ -12,7 +12,7 @@ use crate::config::flags::{FLAGS, Flag, Support, removed};
 #[derive(Clone, Copy, Debug)]
 pub enum Key {
     Flag(&'static Flag),
-    /// The key is the name that this flag had in etcd 3.6.
+    /// The key is this flag's name with the prefix `experimental-`.
     Renamed(&'static Flag),
     /// The common names that clients' certificates may have. There is no flag for them.
     ClientCommonNames,
@@ -48,7 +48,7 @@ pub fn find(key: &str) -> Key {
     if let Some((nested, _)) = NESTED.iter().find(|(_, flag)| *flag == key) {
         return Key::Elsewhere(nested);
     }
-    if let Some(flag) = removed::renamed(&key).and_then(flags::find) {
+    if let Some(flag) = removed::renamed(&key) {
         return Key::Renamed(flag);
     }
     match flags::find(&key) {

@@ -1,28 +1,15 @@
 //! Finds a flag by its name, its variable, or a misspelling.
 
-use super::{FLAGS, Flag, Support};
-
-/// Holdfast's own flags that were released with the prefix `experimental-`. Both names work.
-pub const ONCE_EXPERIMENTAL: [&str; 12] = [
-    "answer-memory-bytes",
-    "archive-bytes",
-    "archive-keys",
-    "archive-retention",
-    "archive-url",
-    "auto-replace",
-    "disk-driver",
-    "edge-threads",
-    "memory-bytes",
-    "scrub-bytes-per-second",
-    "scrub-interval",
-    "sticky-nospace-alarm",
-];
+use super::{FLAGS, Flag, Support, removed};
 
 pub fn find(name: &str) -> Option<&'static Flag> {
-    let plain =
-        name.strip_prefix("experimental-").filter(|plain| ONCE_EXPERIMENTAL.contains(plain));
-    let name = plain.unwrap_or(name);
     FLAGS.iter().find(|flag| flag.name == name)
+}
+
+/// The flag that a variable sets, under its present name or with the prefix `experimental-`.
+pub fn set_by(variable: &str) -> Option<&'static Flag> {
+    let name = of_variable(variable)?;
+    find(&name).or_else(|| removed::renamed(&name))
 }
 
 /// The variable of a flag: `data-dir` has `ETCD_DATA_DIR`.
@@ -30,7 +17,7 @@ pub fn variable(flag: &str) -> String {
     format!("ETCD_{}", flag.to_uppercase().replace('-', "_"))
 }
 
-/// The flag that a variable sets: `ETCD_DATA_DIR` sets `data-dir`.
+/// The name in a variable: `ETCD_DATA_DIR` has `data-dir`.
 pub fn of_variable(variable: &str) -> Option<String> {
     let name = variable.strip_prefix("ETCD_")?;
     let is_one = !name.bytes().any(|byte| byte.is_ascii_lowercase());
@@ -39,8 +26,7 @@ pub fn of_variable(variable: &str) -> Option<String> {
 
 pub fn nearest_flag(name: &str) -> Option<&'static str> {
     let names = FLAGS.iter().filter(|flag| flag.standing != Support::Ignored).map(|flag| flag.name);
-    nearest(name, names)
-        .or_else(|| nearest(name.strip_prefix("experimental-")?, ONCE_EXPERIMENTAL.into_iter()))
+    nearest(name, names.clone()).or_else(|| nearest(name.strip_prefix("experimental-")?, names))
 }
 
 /// The most similar name. At most a third of its letters may differ, and at most three.

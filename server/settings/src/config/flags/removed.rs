@@ -1,23 +1,24 @@
 //! Flags that etcd 3.7 does not know any more, and what to use instead.
 
+use super::{Flag, find};
+
 /// The version of etcd that removed a flag, and what to do instead.
-pub fn removed_in(name: &str) -> Option<(&'static str, String)> {
-    if let Some(renamed) = renamed(name) {
-        return Some(("3.7", format!("use --{renamed}")));
-    }
+pub fn removed_in(name: &str) -> Option<(&'static str, &'static str)> {
     if name.strip_prefix("experimental-").is_some_and(|gated| GATED.contains(&gated)) {
-        return Some(("3.7", "it became a feature gate, see --feature-gates".to_owned()));
+        return Some(("3.7", "it became a feature gate, see --feature-gates"));
     }
     let (_, version) = REMOVED.iter().find(|(removed, _)| *removed == name)?;
-    Some((version, "remove it".to_owned()))
+    Some((version, "remove it"))
 }
 
-/// The current name of a flag that has lost its prefix `experimental-`.
-pub fn renamed(name: &str) -> Option<&str> {
-    name.strip_prefix("experimental-").filter(|renamed| RENAMED.contains(renamed))
+/// The flag that this name with the prefix `experimental-` stands for: one that lost the prefix in
+/// etcd 3.7, or one of Holdfast's own.
+pub fn renamed(name: &str) -> Option<&'static Flag> {
+    let flag = find(name.strip_prefix("experimental-")?)?;
+    (flag.is_own() || RENAMED.contains(&flag.name)).then_some(flag)
 }
 
-/// `experimental-` flags that lost the prefix.
+/// etcd's flags that lost the prefix `experimental-`.
 const RENAMED: &[&str] = &[
     "bootstrap-defrag-threshold-megabytes",
     "compaction-batch-limit",

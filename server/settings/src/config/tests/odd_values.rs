@@ -152,25 +152,11 @@ fn the_values_that_etcd_starts_with_are_accepted() {
 #[test]
 fn every_flag_of_etcd_is_recorded() {
     let recorded: Vec<Value> = lines().map(|line| line["flag"].clone()).collect();
-    let flags = FLAGS.iter().filter(|flag| flag.standing != Support::Ignored).map(|flag| flag.name);
-    let missing = flags.filter(|name| {
-        !name.starts_with("experimental-")
-            && !crate::config::flags::ONCE_EXPERIMENTAL.contains(name)
-            && !recorded.iter().any(|flag| flag == name)
+    let flags = FLAGS.iter().filter(|flag| flag.standing != Support::Ignored && !flag.is_own());
+    let missing = flags.map(|flag| flag.name).filter(|name| {
+        !name.starts_with("experimental-") && !recorded.iter().any(|flag| flag == name)
     });
-    assert_eq!(
-        missing.collect::<Vec<_>>(),
-        [
-            "await-takeover",
-            "accept-copy",
-            "archive-accept-empty",
-            "archive-accept-loss",
-            "metrics-key-names",
-            "enable-console",
-            "version",
-            "config-file"
-        ]
-    );
+    assert_eq!(missing.collect::<Vec<_>>(), ["version", "config-file"]);
 }
 
 #[test]
