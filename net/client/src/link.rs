@@ -181,13 +181,9 @@ impl Fault {
         if causes().any(|cause| cause.is::<Unsent>()) {
             return Fault { status: Status::unavailable("connection lost"), is_unsent: true };
         }
-        let mut is_unsent = false;
+        let is_unsent = causes().filter_map(|cause| cause.downcast_ref()).any(is_refusal);
         let status = match (causes().last(), status.message()) {
-            (Some(cause), _) => {
-                let cause = cause.to_string();
-                is_unsent = cause.contains(REFUSED);
-                Status::unavailable(format!("error reading from server: {cause}"))
-            }
+            (Some(cause), _) => Status::unavailable(format!("error reading from server: {cause}")),
             (None, text) if text.contains(CUT_SHORT) => {
                 Status::unavailable("error reading from server: EOF")
             }
@@ -203,12 +199,15 @@ impl Fault {
     }
 }
 
+/// Whether the server has said that it did not process the request (RFC 9113, section 8.7). h2 passes
+/// the reason of a GOAWAY only to the streams after the last one that the server has accepted.
+fn is_refusal(error: &h2::Error) -> bool {
+    error.is_remote() && error.reason() == Some(h2::Reason::REFUSED_STREAM)
+}
+
 const HEALTH_CHECK: &str = "/grpc.health.v1.Health/Check";
 /// The start of tonic's message about an answer over the limit.
 const TOO_LARGE: &str = "Error, decoded message length too large: found ";
-/// The text of HTTP/2's error for a request that the server has not processed, because it is about
-/// to stop.
-const REFUSED: &str = "refused stream before processing any application logic";
 /// tonic's message if the end of the server's answer is missing.
 const CUT_SHORT: &str = "missing grpc-status trailer";
 
@@ -303,5 +302,35 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for MonitoredStream<T> {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use h2::Reason;
+
+    use super::*;
+
+    /// The fault of a call that the server accepts, and then ends by a reset or by a GOAWAY.
+    async fn ended(reason: Reason, is_reset: bool) -> Fault {
+        let (near, far) = tokio::io::duplex(1 << 16);
+        tokio::spawn(async move {
+            let mut server = h2::server::handshake(far).await.expect("the client speaks HTTP/2");
+            while let Some(Ok((_request, mut answer))) = server.accept().await {
+                if is_reset { answer.send_reset(reason) } else { server.abrupt_shutdown(reason) }
+            }
+        });
+        let link = Link::open(near, &Endpoint::from_static("http://a"), 100).await;
+        let link = link.expect("the server sends its settings");
+        link.ask(HEALTH_CHECK, MetadataMap::new(), Bytes::new()).await.expect_err("it is ended")
+    }
+
+    #[tokio::test]
+    async fn only_a_stream_that_the_server_has_refused_counts_as_unsent() {
+        assert!(ended(Reason::REFUSED_STREAM, true).await.is_unsent);
+        assert!(!ended(Reason::INTERNAL_ERROR, true).await.is_unsent);
+        assert!(!ended(Reason::REFUSED_STREAM, false).await.is_unsent);
+        let same_words = io::Error::other(Reason::REFUSED_STREAM.to_string());
+        assert!(!Fault::of(Status::from_error(same_words.into())).is_unsent);
     }
 }
