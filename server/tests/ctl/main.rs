@@ -360,6 +360,7 @@ fn values_are_read_and_written_in_gos_notation() {
     let words = go_notation::words(br#"put "a b" 'c "d' e"f g"#).expect("words");
     assert_eq!(words, bytes(&["put", "a b", "c \"d", "e\"f", "g"]));
     assert_eq!(Json::from("<a&\u{2028}\"\n>").to_string(), r#""\u003ca\u0026\u2028\"\n\u003e""#);
+    assert_eq!(Json::from("\x08\x0c\x1f\u{2029}é/").to_string(), r#""\b\f\u001f\u2029é/""#);
 }
 
 #[test]

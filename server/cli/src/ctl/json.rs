@@ -9,14 +9,13 @@
 use std::fmt::{self, Display, Formatter, Write};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use serde::{Serialize, Serializer};
+use serde_json::Value;
 
+/// A value whose objects keep their order. Those of [`Value`] are sorted.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Json {
-    Null,
-    Bool(bool),
-    /// A signed or unsigned number of 64 bits.
-    Number(i128),
-    Text(String),
+    Plain(Value),
     Array(Vec<Json>),
     Object(Object),
 }
@@ -52,18 +51,19 @@ impl Object {
 }
 
 impl Json {
+    pub const NULL: Json = Json::Plain(Value::Null);
+
     fn is_zero(&self) -> bool {
         match self {
-            Json::Null | Json::Bool(false) | Json::Number(0) => true,
-            Json::Text(text) => text.is_empty(),
+            Json::Plain(value) => value.is_null() || *value == false || *value == 0 || value == "",
             Json::Array(items) => items.is_empty(),
-            Json::Bool(_) | Json::Number(_) | Json::Object(_) => false,
+            Json::Object(_) => false,
         }
     }
 
     /// Bytes, in base64.
     pub fn bytes(bytes: &[u8]) -> Json {
-        Json::Text(BASE64_STANDARD.encode(bytes))
+        BASE64_STANDARD.encode(bytes).into()
     }
 
     pub fn array<T>(items: &[T], each: impl Fn(&T) -> Json) -> Json {
@@ -71,49 +71,25 @@ impl Json {
     }
 }
 
-impl Display for Json {
-    fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
+impl Serialize for Json {
+    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
         match self {
-            Json::Null => out.write_str("null"),
-            Json::Bool(value) => write!(out, "{value}"),
-            Json::Number(value) => write!(out, "{value}"),
-            Json::Text(text) => write_text(text, out),
-            Json::Array(items) => {
-                out.write_char('[')?;
-                for (at, item) in items.iter().enumerate() {
-                    write!(out, "{}{item}", if at == 0 { "" } else { "," })?;
-                }
-                out.write_char(']')
-            }
-            Json::Object(Object(fields)) => {
-                out.write_char('{')?;
-                for (at, (name, value)) in fields.iter().enumerate() {
-                    write!(out, "{}\"{name}\":{value}", if at == 0 { "" } else { "," })?;
-                }
-                out.write_char('}')
-            }
+            Json::Plain(value) => value.serialize(out),
+            Json::Array(items) => out.collect_seq(items),
+            Json::Object(Object(fields)) => out.collect_map(fields.iter().map(|it| (it.0, &it.1))),
         }
     }
 }
 
-fn write_text(text: &str, out: &mut Formatter<'_>) -> fmt::Result {
-    out.write_char('"')?;
-    for letter in text.chars() {
-        match letter {
-            '"' => out.write_str("\\\"")?,
-            '\\' => out.write_str("\\\\")?,
-            '\n' => out.write_str("\\n")?,
-            '\r' => out.write_str("\\r")?,
-            '\t' => out.write_str("\\t")?,
-            '\x08' => out.write_str("\\b")?,
-            '\x0c' => out.write_str("\\f")?,
-            '<' | '>' | '&' | '\u{2028}' | '\u{2029}' | '\0'..='\x1f' => {
-                write!(out, "\\u{:04x}", letter as u32)?;
-            }
-            plain => out.write_char(plain)?,
-        }
+impl Display for Json {
+    fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
+        let text = serde_json::to_string(self).map_err(|_| fmt::Error)?;
+        // These characters can stand only within a string.
+        text.chars().try_for_each(|letter| match letter {
+            '<' | '>' | '&' | '\u{2028}' | '\u{2029}' => write!(out, "\\u{:04x}", letter as u32),
+            plain => out.write_char(plain),
+        })
     }
-    out.write_char('"')
 }
 
 impl From<Object> for Json {
@@ -122,26 +98,8 @@ impl From<Object> for Json {
     }
 }
 
-impl From<bool> for Json {
-    fn from(value: bool) -> Json {
-        Json::Bool(value)
-    }
-}
-
-impl From<&str> for Json {
-    fn from(text: &str) -> Json {
-        Json::Text(text.to_owned())
-    }
-}
-
-impl From<i64> for Json {
-    fn from(value: i64) -> Json {
-        Json::Number(value.into())
-    }
-}
-
-impl From<u64> for Json {
-    fn from(value: u64) -> Json {
-        Json::Number(value.into())
+impl<T: Into<Value>> From<T> for Json {
+    fn from(value: T) -> Json {
+        Json::Plain(value.into())
     }
 }

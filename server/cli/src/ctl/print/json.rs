@@ -132,11 +132,11 @@ fn op(answer: &pb::ResponseOp) -> Json {
 /// appear, too.
 fn watch(answer: &pb::WatchResponse) -> Object {
     let events = match answer.events.as_slice() {
-        [] => Json::Null,
+        [] => Json::NULL,
         events => Json::array(events, event),
     };
     Object::default()
-        .add("Header", answer.header.as_ref().map_or(Json::Null, |of| header(of).into()))
+        .add("Header", answer.header.as_ref().map_or(Json::NULL, |of| header(of).into()))
         .add("Events", events)
         .add("CompactRevision", answer.compact_revision)
         .add("Canceled", answer.canceled)
@@ -146,7 +146,7 @@ fn watch(answer: &pb::WatchResponse) -> Object {
 
 fn event(event: &Event) -> Json {
     Object::default()
-        .opt("type", i64::from(event.r#type))
+        .opt("type", event.r#type)
         .maybe("kv", event.kv.as_ref().map(kv))
         .maybe("prev_kv", event.prev_kv.as_ref().map(kv))
         .into()
@@ -165,7 +165,7 @@ fn keep_alive(answer: &pb::LeaseKeepAliveResponse) -> Object {
 
 fn time_to_live(answer: &pb::LeaseTimeToLiveResponse) -> Object {
     let keys = match answer.keys.as_slice() {
-        [] => Json::Null,
+        [] => Json::NULL,
         keys => Json::array(keys, |key| Json::bytes(key)),
     };
     flat(answer.header.as_ref())
@@ -189,7 +189,7 @@ fn changed(
     hex: bool,
 ) -> Json {
     let id = |of: &pb::Member| if hex { hex_id(of.id) } else { of.id.into() };
-    let new = new.map(|new| new.map_or(Json::Null, |of| member(of, id(of)).into()));
+    let new = new.map(|new| new.map_or(Json::NULL, |of| member(of, id(of)).into()));
     let members = Json::array(members, |of| member(of, id(of)).into());
     if !hex {
         let object = headed(header);
@@ -197,14 +197,14 @@ fn changed(
         return object.opt("members", members).into();
     }
     // etcdctl does not print this as a protobuf message, so empty fields appear, too.
-    let header = header.map_or(Json::Null, |of| hex_header(of).into());
+    let header = header.map_or(Json::NULL, |of| hex_header(of).into());
     let object = Object::default().add("header", header);
     let object = new.into_iter().fold(object, |object, new| object.add("member", new));
     object.add("members", members).into()
 }
 
 fn hex_id(id: u64) -> Json {
-    Json::Text(format!("{id:x}"))
+    format!("{id:x}").into()
 }
 
 fn hex_header(header: &pb::ResponseHeader) -> Object {
@@ -238,7 +238,7 @@ fn health(endpoints: &[Health]) -> Json {
 /// The status of the endpoints. Without any answer it is null, like an empty list in Go.
 fn status(endpoints: &[Status]) -> Json {
     if endpoints.is_empty() {
-        return Json::Null;
+        return Json::NULL;
     }
     Json::array(endpoints, |of| {
         Object::default()
@@ -251,20 +251,18 @@ fn status(endpoints: &[Status]) -> Json {
 
 fn alarms(answer: &pb::AlarmResponse) -> Object {
     let alarm = |alarm: &pb::AlarmMember| {
-        Json::from(
-            Object::default().opt("memberID", alarm.member_id).opt("alarm", i64::from(alarm.alarm)),
-        )
+        Json::from(Object::default().opt("memberID", alarm.member_id).opt("alarm", alarm.alarm))
     };
     headed(answer.header.as_ref()).opt("alarms", Json::array(&answer.alarms, alarm))
 }
 
 fn hashes(endpoints: &[Hash]) -> Json {
     if endpoints.is_empty() {
-        return Json::Null;
+        return Json::NULL;
     }
     Json::array(endpoints, |of| {
         let hash = headed(of.answer.header.as_ref())
-            .opt("hash", u64::from(of.answer.hash))
+            .opt("hash", of.answer.hash)
             .opt("compact_revision", of.answer.compact_revision)
             .opt("hash_revision", of.answer.hash_revision);
         Object::default().add("Endpoint", of.endpoint.as_str()).add("HashKV", hash).into()
@@ -274,7 +272,7 @@ fn hashes(endpoints: &[Hash]) -> Json {
 fn role(answer: &pb::AuthRoleGetResponse) -> Object {
     let perm = Json::array(&answer.perm, |perm| {
         Object::default()
-            .opt("permType", i64::from(perm.perm_type))
+            .opt("permType", perm.perm_type)
             .opt("key", Json::bytes(&perm.key))
             .opt("range_end", Json::bytes(&perm.range_end))
             .into()
