@@ -158,7 +158,8 @@ impl Options {
             ("kills", self.kills.map(|kills| kills.to_string())),
         ];
         let flags = flags.into_iter().filter_map(|(flag, value)| {
-            Some(format!(" --{flag} {}", quoted(value.filter(|value| !value.is_empty())?)))
+            let value = value.filter(|value| !value.is_empty())?;
+            Some(format!(" --{flag} {}", shlex::try_quote(&value).ok()?))
         });
         let switches = [("alone", self.alone), ("one-way", self.one_way)];
         let switches =
@@ -169,12 +170,6 @@ impl Options {
         let more = if more.is_empty() { more } else { format!(" --{more}") };
         format!("cargo run -p holdfast-jepsen -- faults{flags} --seed {seed} --rounds 1{more}")
     }
-}
-
-/// Quotes a word for a shell, if that is necessary.
-fn quoted(word: String) -> String {
-    let is_plain = word.chars().all(|letter| letter.is_alphanumeric() || "/.,-_".contains(letter));
-    if is_plain { word } else { format!("'{}'", word.replace('\'', r"'\''")) }
 }
 
 #[cfg(test)]
@@ -195,7 +190,7 @@ mod tests {
     fn the_command_of_a_round_keeps_what_determines_its_plan() {
         let flags = ["--binary", "a b", "--faults", "kill,loss", "--alone", "--minutes", "5"];
         let command = Options::from_flags(flags).expect("they are valid").repeat(7);
-        let end = "--binary 'a b' --members 3,5 --faults kill,loss --seconds 20 --alone --seed 7 --rounds 1";
+        let end = "--binary 'a b' --members '3,5' --faults 'kill,loss' --seconds 20 --alone --seed 7 --rounds 1";
         assert!(command.ends_with(end), "{command}");
         let line = "--members 1 --kills 9 --seed 7 --rounds 1 -- --pre-vote";
         let command = Options::from_flags(line.split(' ')).expect("they are valid").repeat(7);

@@ -67,7 +67,7 @@ mod tests {
         let text = advice(Path::new("/var/lib/etcd/"), &members, (12, 3));
         let commands: Vec<&str> =
             text.lines().filter(|line| line.starts_with("holdfast util")).collect();
-        let cluster = r"'m1=http://10.0.0.1:2380,it'\''s=http://10.0.0.2:2380'";
+        let cluster = r#""m1=http://10.0.0.1:2380,it's=http://10.0.0.2:2380""#;
         let command = |name: &str, url: &str| {
             format!(
                 "holdfast util snapshot restore /var/lib/etcd.newest --data-dir /var/lib/etcd.holdfast \
@@ -75,7 +75,7 @@ mod tests {
             )
         };
         let wanted =
-            [command("m1", "http://10.0.0.1:2380"), command(r"'it'\''s'", "http://10.0.0.2:2380")];
+            [command("m1", "http://10.0.0.1:2380"), command(r#""it's""#, "http://10.0.0.2:2380")];
         assert_eq!(commands, wanted);
         assert!(text.contains("entry 12 of term 3"), "{text}");
     }

@@ -93,7 +93,8 @@ async fn a_longer_log_of_a_losing_term_is_refused_and_the_printed_restore_has_th
     let printed = said.split('`').find_map(|part| part.strip_prefix("holdfast util "));
     let printed = printed.expect("it prints a command").replace("SECRET-KEY-FILE", &key);
     rename_file(&data_dir, &place.scratch.path().join("aside")).expect("it is ours");
-    util(&Vec::from_iter(printed.split(' ')));
+    let words = shlex::split(&printed).expect("its quotes are closed");
+    util(&Vec::from_iter(words.iter().map(String::as_str)));
     cluster.start(survivor);
     assert!(has_order(&mut cluster, survivor).await);
 }

@@ -31,7 +31,8 @@ async fn restore_after_refusal(has_wal_dir: bool) {
     let said = server.refuses();
     assert_eq!(place.list(), listed);
     let command = said.split('`').find_map(|part| part.strip_prefix("holdfast "));
-    let restored = Command::new(binary()).args(command.expect("it is printed").split(' ')).output();
+    let words = command.and_then(shlex::split).expect("it is printed");
+    let restored = Command::new(binary()).args(words).output();
     assert!(restored.as_ref().expect("it runs").status.success(), "{restored:?}");
     place.leave();
     server.restart().await;

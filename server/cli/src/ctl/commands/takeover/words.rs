@@ -190,7 +190,7 @@ pub(super) fn start_command(cluster: &Cluster, goal: Program, new: &Newcomer) ->
         ("advertise-client-urls", new.client_urls.join(",")),
         ("listen-client-urls", listened(&new.client_urls)),
     ];
-    let flags = flags.map(|(flag, value)| quoted(format!("--{flag}={value}"))).join(" ");
+    let flags = flags.map(|(flag, value)| format!("--{flag}={}", quoted(&value))).join(" ");
     let advice = "Start the member with an empty --data-dir, its certificates, and the other flags of the cluster";
     format!("{advice}:\n\n  {} {flags}\n\n", program(goal))
 }
@@ -210,13 +210,9 @@ fn listened(urls: &[String]) -> String {
     urls.join(",")
 }
 
-fn quoted(word: String) -> String {
-    let is_plain = word.chars().all(|one| one.is_ascii_alphanumeric() || "-_=,.:/".contains(one));
-    if is_plain {
-        word
-    } else {
-        format!("'{}'", word.replace(char::is_control, "?").replace('\'', r"'\''"))
-    }
+/// Control characters are replaced, because a terminal would act on them even within quotes.
+fn quoted(word: &str) -> String {
+    shlex::try_quote(&word.replace(char::is_control, "?")).expect("it has no NUL").into_owned()
 }
 
 fn name_of(cluster: &Cluster, id: MemberId) -> &str {
@@ -244,8 +240,8 @@ mod tests {
 
     #[test]
     fn a_hostile_name_is_quoted_as_one_shell_word() {
-        assert_eq!(quoted("--name=h1".into()), "--name=h1");
-        assert_eq!(quoted("--name=a'; $(b)\n".into()), r"'--name=a'\''; $(b)?'");
+        assert_eq!(quoted("h1"), "h1");
+        assert_eq!(quoted("a'; $(b)\n"), r#""a'; "'$(b)?'"#);
     }
 
     #[test]
