@@ -16,13 +16,13 @@ use std::fmt::Display;
 use std::future::pending;
 use std::hash::{BuildHasher, RandomState};
 use std::io::{ErrorKind, Write};
+use std::os::unix::ffi::OsStringExt;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitCode, ExitStatus};
-use std::sync::LazyLock;
 use std::time::Duration;
 
-use clap::{CommandFactory, Parser};
-use holdfast_cli::go_line;
+use holdfast_cli::ctl::command_line::{Command, leaf, page, usage};
+use holdfast_cli::ctl::flags::{Flag, FlagError, Flags, Kind, first_word};
 use holdfast_host::start::{self, supervisor};
 use holdfast_server::{Cluster, Config, Error};
 use holdfast_settings::config::is_setting;
@@ -39,38 +39,66 @@ const OWN_FAILURE: u8 = 125;
 const NOT_EXECUTABLE: u8 = 126;
 const NOT_FOUND: u8 = 127;
 
-/// Runs a command against three members on free ports, and then removes their data.
-///
-/// The command finds the members' URLs, separated by commas, in ETCD_ENDPOINTS and ETCDCTL_ENDPOINTS.
-/// Give etcdctl no --endpoints there: it refuses a flag whose variable is set.
-/// The members have fixed settings, so a variable such as ETCD_AUTO_TLS is refused.
-/// The exit code is that of the command, or 125 if the cluster has failed.
-#[derive(Parser)]
-#[command(name = "holdfast test-cluster", no_binary_name = true)]
+const LINE: Command<()> = leaf("holdfast test-cluster", "[-- <COMMAND>]", HELP, FLAGS, ());
+
+const HELP: &str =
+    "Runs a command against three members on free ports, and then removes their data.
+Without a command, the cluster runs until ctrl-c.
+
+The command finds the members' URLs, separated by commas, in ETCD_ENDPOINTS and ETCDCTL_ENDPOINTS.
+Give etcdctl no --endpoints there: it refuses a flag whose variable is set.
+The members have fixed settings, so a variable such as ETCD_AUTO_TLS is refused.
+The exit code is that of the command, or 125 if the cluster has failed.";
+
+const FLAGS: &[Flag] = &[
+    Flag::switch(
+        "faults",
+        "Lose and delay answers, break and silence connections, pause the command, compact, and kill, freeze and isolate members",
+    ),
+    Flag::switch(
+        "crash",
+        "Also kill the command and its children with SIGKILL about every 90 s, and start it again. A longer command ends only if it keeps its progress",
+    ),
+    Flag::of("seed", Kind::Decimal, "The seed that chooses the faults (default: a random one)"),
+];
+
 struct Arguments {
-    /// Lose and delay answers, break and silence connections, pause the command, compact, and kill,
-    /// freeze and isolate members
-    #[arg(long)]
     faults: bool,
-    /// Also kill the command and its children with SIGKILL about every 90 s, and start it again. A
-    /// longer command ends only if it keeps its progress
-    #[arg(long, requires_all = ["faults", "command"])]
     crash: bool,
-    /// The seed that chooses the faults [default: a random one]
-    #[arg(long, value_name = "N", requires = "faults")]
     seed: Option<u64>,
-    /// The command and its arguments. Without one, the cluster runs until ctrl-c
-    #[arg(trailing_var_arg = true)]
     command: Vec<OsString>,
 }
 
-pub fn main(mut args: Vec<OsString>) -> ExitCode {
+fn parse(args: Vec<OsString>) -> Result<Arguments, FlagError> {
     if args == ["help"] {
-        args = vec!["--help".into()];
+        return Err(FlagError::Help);
     }
-    static DESCRIPTION: LazyLock<clap::Command> = LazyLock::new(Arguments::command);
-    // A malformed command line goes to clap unchanged, so that clap prints the error and the usage.
-    let arguments = Arguments::parse_from(go_line::for_clap(&DESCRIPTION, &args).unwrap_or(args));
+    let mut args = Vec::from_iter(args.into_iter().map(OsString::into_vec));
+    // The flags after the command's name are the command's.
+    if let Some(at) = first_word(FLAGS, &args) {
+        args.insert(at, b"--".to_vec());
+    }
+    let mut flags = Flags::new(FLAGS.to_vec());
+    let command = Vec::from_iter(flags.parse(&args)?.all.into_iter().map(OsString::from_vec));
+    let (faults, crash) = (flags.switch("faults"), flags.switch("crash"));
+    let seed = flags.decimal("seed").map_err(FlagError::Bad)?;
+    let missing = match faults {
+        false if crash || seed.is_some() => "--faults",
+        true if crash && command.is_empty() => "<COMMAND>",
+        _ => return Ok(Arguments { faults, crash, seed, command }),
+    };
+    Err(FlagError::Bad(format!("the following required arguments were not provided:\n  {missing}")))
+}
+
+pub fn main(args: Vec<OsString>) -> ExitCode {
+    let arguments = match parse(args) {
+        Ok(arguments) => arguments,
+        Err(FlagError::Help) => return super::print(&page(&[&LINE])),
+        Err(FlagError::Bad(why)) => {
+            holdfast_cli::ctl::complain(&format!("error: {why}\n\n{}", usage(&[&LINE])));
+            return ExitCode::from(2);
+        }
+    };
     if let Some(name) = member_setting() {
         say(format_args!(
             "{name} is set, but the members of a test cluster have fixed settings. Unset it. If only \

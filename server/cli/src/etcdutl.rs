@@ -11,24 +11,23 @@
 
 use std::ffi::{OsStr, OsString};
 use std::io::Write;
+use std::os::unix::ffi::OsStringExt;
 use std::path::Path;
-use std::sync::LazyLock;
 
-use clap::error::ErrorKind;
-use clap::{CommandFactory, Parser};
 use holdfast_core::store::Cause;
 use holdfast_net::wire::SERVER_VERSION;
 
-use crate::ctl::command_line::{completion, unknown_topic};
+use crate::ctl::command_line::{completion, find, known, page, unknown_topic};
 use crate::ctl::complain;
-use crate::go_line;
-use command::{Command, Line, Snapshot};
-use print::Form;
+use crate::ctl::flags::{FlagError, Flags};
+pub(crate) use command::ROOT;
+use line::{Line, with_usage};
 
 mod archive;
 mod command;
 mod damage;
 mod hash;
+mod line;
 mod pod;
 mod print;
 mod restore;
@@ -76,15 +75,13 @@ impl From<String> for Failure {
     }
 }
 
-static DESCRIPTION: LazyLock<clap::Command> = LazyLock::new(Line::command);
-
 /// etcd's exit code for wrong operands.
 const BAD_ARGUMENTS: i32 = 128;
 
 /// Runs a command line, given without the program's name, and returns the exit code.
 pub fn main(args: &[OsString]) -> i32 {
     match answer(args) {
-        Ok(text) => i32::from(std::io::stdout().write_all(&text).is_err()),
+        Ok(text) => i32::from(std::io::stdout().write_all(text.as_bytes()).is_err()),
         Err(Failure { code, sentence }) if sentence.is_empty() => code,
         Err(Failure { code, sentence }) => {
             eprintln!("Error: {}", holdfast_tls::secrets::hidden(&sentence));
@@ -93,84 +90,40 @@ pub fn main(args: &[OsString]) -> i32 {
     }
 }
 
-fn answer(args: &[OsString]) -> Result<Vec<u8>, Failure> {
-    let program = std::iter::once(OsString::from(NAME));
-    let spelled = go_line::for_clap(&DESCRIPTION, args).map_err(command::with_usage)?;
-    let line = match Line::try_parse_from(program.chain(spelled)) {
-        Ok(line) => line,
-        Err(error) if error.kind() == ErrorKind::InvalidSubcommand && args[0] == "help" => {
-            return nearest_help(args);
-        }
-        Err(error) => return command::refusal(&error).map(String::into_bytes),
+fn answer(args: &[OsString]) -> Result<String, Failure> {
+    let args = Vec::from_iter(args.iter().cloned().map(OsString::into_vec));
+    let (path, rest) = find(&ROOT, &args).map_err(|exit| exit.sentence().to_owned())?;
+    let mut flags = Flags::new(known(&path));
+    let operands = match flags.parse(&rest) {
+        Ok(operands) => operands.all.into_iter().map(OsString::from_vec).collect(),
+        Err(FlagError::Help) => return Ok(page(&path)),
+        Err(FlagError::Bad(why)) => return Err(with_usage(why)),
     };
-    let form = || Form::named(&line.write_out);
-    // For a bad `--write-out`, Holdfast's own commands have the exit code 1, not etcdutl's 4.
-    let own_form = || form().map_err(|failure| Failure::from(failure.sentence));
-    let text = match line.command {
-        None => return Ok(command::help().into_bytes()),
-        Some(Command::Completion { shell }) => return script(shell.as_deref()),
-        Some(Command::Check { data_dir }) => {
-            return damage::check(Path::new(&one("check", data_dir)?), own_form()?);
-        }
-        Some(Command::Salvage(flags)) => {
-            return damage::salvage(
-                Path::new(&one("salvage", flags.data_dir.clone())?),
-                &flags,
-                own_form()?,
-            );
-        }
-        Some(Command::Pod(task)) => pod::run(task)?,
-        Some(Command::Version(_)) => version(),
-        Some(Command::Defrag { data_dir, .. }) => storage::defrag(&data_dir)?,
-        Some(Command::Migrate(migrate)) => storage::migrate(&migrate)?,
-        Some(Command::Hashkv { filename, rev }) => {
-            let filename = one("hashkv", filename).map_err(|failure| failure.sentence)?;
-            hash::run(&filename, rev, form()?)?
-        }
-        Some(Command::Snapshot(Snapshot::Status { filename })) => {
-            status::run(&one("snapshot status", filename)?, form()?)?
-        }
-        Some(Command::Snapshot(Snapshot::Restore(restore))) => restore::run(&restore)?,
-        Some(Command::Snapshot(Snapshot::List(archive))) => archive::list(&archive, own_form()?)?,
-        Some(Command::Snapshot(Snapshot::Verify(verify))) => archive::verify(&verify, own_form()?)?,
-    };
-    Ok(text.into_bytes())
-}
-
-/// Answers `help` with an unknown command, which is no error in etcdutl. The answer is the help
-/// text for the known words before that command, or a notice on the standard error.
-fn nearest_help(args: &[OsString]) -> Result<Vec<u8>, Failure> {
-    for end in (2..args.len()).rev() {
-        let words = std::iter::once(OsStr::new(NAME)).chain(args[..end].iter().map(AsRef::as_ref));
-        if let Err(error) = Line::try_parse_from(words)
-            && let Ok(page) = command::refusal(&error)
-        {
-            return Ok(page.into_bytes());
-        }
-    }
-    let topic: Vec<&[u8]> = args[1..].iter().map(|word| word.as_encoded_bytes()).collect();
-    complain(&(unknown_topic(&topic) + &command::help()));
-    Ok(Vec::new())
-}
-
-fn one(command: &str, mut operands: Vec<OsString>) -> Result<OsString, Failure> {
-    match operands.pop() {
-        Some(operand) if operands.is_empty() => Ok(operand),
-        _ => Err(Failure::of_line(format!("{command} requires exactly one argument"))),
+    let (line, command) = (Line { flags, operands }, path[path.len() - 1]);
+    line.check_values(command.flags)?;
+    match (command.action, line.operands.first()) {
+        (Some(run), _) => run(&line),
+        (None, None) => Ok(page(&path)),
+        (None, Some(word)) => Err(with_usage(format!("unknown command {word:?} for {NAME:?}"))),
     }
 }
 
-fn script(shell: Option<&str>) -> Result<Vec<u8>, Failure> {
-    let unknown = || {
-        let sentence = "completion takes one shell: bash, zsh, fish or powershell";
-        Failure::from(sentence.to_owned())
-    };
-    completion::write(shell.ok_or_else(unknown)?, Line::command()).ok_or_else(unknown)
+/// Answers `help` with an unknown command, which is no error in etcdutl.
+fn help(line: &Line) -> Result<String, Failure> {
+    let topic = Vec::from_iter(line.operands.iter().map(|word| word.as_encoded_bytes()));
+    complain(&(unknown_topic(&topic) + &page(&[&ROOT])));
+    Ok(String::new())
 }
 
-fn version() -> String {
+fn script(line: &Line) -> Result<String, Failure> {
+    let shell = line.one_operand("completion").ok().and_then(Path::to_str);
+    let script = shell.and_then(|shell| String::from_utf8(completion::write(shell, &ROOT)?).ok());
+    Ok(script.ok_or("completion takes one shell: bash, zsh, fish or powershell".to_owned())?)
+}
+
+fn version(_: &Line) -> Result<String, Failure> {
     let api = SERVER_VERSION.rsplit_once('.').map_or(SERVER_VERSION, |(api, _)| api);
-    format!("{NAME} version: {SERVER_VERSION}\nAPI version: {api}\n")
+    Ok(format!("{NAME} version: {SERVER_VERSION}\nAPI version: {api}\n"))
 }
 
 #[cfg(test)]

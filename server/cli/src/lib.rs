@@ -4,5 +4,4 @@
 pub mod ctl;
 pub mod dispatch;
 pub mod etcdutl;
-pub mod go_line;
 pub mod proxy;

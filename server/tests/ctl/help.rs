@@ -20,6 +20,7 @@ fn help_shows_the_usage_of_its_topic() {
         "ctl member add",
         "util",
         "util snapshot",
+        "test-cluster",
         "gateway",
         "grpc-proxy start",
     ] {

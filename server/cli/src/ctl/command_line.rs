@@ -1,9 +1,9 @@
 //! Finds the command that a command line means, and parses its flags.
 //!
-//! `table.rs` has the table of commands, and `help.rs` their help texts. Laws: 1. a word names a
-//! command exactly, or by a prefix that no other command of that level has; 2. flags may stand
-//! before, between and after the words; 3. the global flags belong to every command, and a group's
-//! shared flags to the commands of that group.
+//! `table.rs` has ctl's commands, and `help.rs` the help texts. `util` and `test-cluster` have tables
+//! of their own. Laws: 1. a word names a command exactly, or by a prefix that no other command of that
+//! level has; 2. flags may stand before, between and after the words; 3. the global flags belong to
+//! every command, and a group's shared flags to the commands of that group.
 //!
 //! Worked example: `--hex mem li -w json` is the command `member list` with `hex` true, `write-out`
 //! json and no operand.
@@ -19,9 +19,8 @@ use holdfast_settings::config::nearest;
 
 use super::commands::auth::Verb;
 use super::flags::{Flag, FlagError, Flags, Operands, first_word};
-pub use help::options;
 pub(crate) use help::unknown_topic;
-use help::{page, usage};
+pub use help::{options, page, usage};
 use table::ROOT;
 pub use table::watch_flags;
 
@@ -78,21 +77,69 @@ pub enum Action {
     Console,
 }
 
+/// A command or a group of commands. `A` tells its tool what to do.
 #[derive(Debug)]
-pub struct Command {
+pub struct Command<A: 'static = Action> {
     pub name: &'static str,
+    /// An abbreviation that is valid although other names begin with it.
+    alias: Option<&'static str>,
     /// The command's operands, for the help text.
     usage: &'static str,
     help: &'static str,
     /// Further paragraphs of the help text.
     details: &'static str,
-    flags: &'static [Flag],
+    pub flags: &'static [Flag],
     /// Flags that all subcommands share.
     shared: &'static [Flag],
-    below: &'static [Command],
+    pub(crate) below: &'static [Command<A>],
     /// `None` for a group of commands.
-    action: Option<Action>,
+    pub(crate) action: Option<A>,
 }
+
+pub const fn leaf<A>(
+    name: &'static str,
+    usage: &'static str,
+    help: &'static str,
+    flags: &'static [Flag],
+    action: A,
+) -> Command<A> {
+    let action = Some(action);
+    Command { name, alias: None, usage, help, details: "", flags, shared: &[], below: &[], action }
+}
+
+pub(crate) const fn group<A>(
+    name: &'static str,
+    help: &'static str,
+    shared: &'static [Flag],
+    below: &'static [Command<A>],
+) -> Command<A> {
+    Command {
+        name,
+        alias: None,
+        usage: "",
+        help,
+        details: "",
+        flags: &[],
+        shared,
+        below,
+        action: None,
+    }
+}
+
+impl<A> Command<A> {
+    pub const fn details(mut self, details: &'static str) -> Command<A> {
+        self.details = details;
+        self
+    }
+
+    pub(crate) const fn or(mut self, alias: &'static str) -> Command<A> {
+        self.alias = Some(alias);
+        self
+    }
+}
+
+/// A command with the groups above it, from the root.
+type Path<A> = Vec<&'static Command<A>>;
 
 #[derive(Debug)]
 pub struct Invocation {
@@ -110,12 +157,9 @@ pub enum Parsed {
 }
 
 pub fn parse(args: &[Vec<u8>]) -> Result<Parsed, Exit> {
-    let (path, rest) = find(args)?;
+    let (path, rest) = find(&ROOT, args)?;
     let command = path[path.len() - 1];
-    let inherited: Vec<Flag> =
-        path[..path.len() - 1].iter().flat_map(|above| above.shared).copied().collect();
-    let own = command.flags.iter().chain(command.shared).copied();
-    let mut flags = Flags::new(own.chain(inherited.iter().copied()).collect());
+    let mut flags = Flags::new(known(&path));
     let operands = match flags.parse(&rest) {
         Ok(operands) => operands,
         Err(FlagError::Help) => return Ok(Parsed::Help(page(&path))),
@@ -124,7 +168,7 @@ pub fn parse(args: &[Vec<u8>]) -> Result<Parsed, Exit> {
         }
     };
     let Some(action) = command.action else { return Ok(Parsed::Help(page(&path))) };
-    let inherited = inherited.iter().map(|flag| flag.name).collect();
+    let inherited = path.iter().flat_map(|above| above.shared).map(|flag| flag.name).collect();
     Ok(Parsed::Run(Invocation { action, flags, inherited, operands }))
 }
 
@@ -151,21 +195,22 @@ pub fn parse_op(words: &[Vec<u8>]) -> Option<(Action, Flags, Operands)> {
 }
 
 /// Returns the path of subcommands that `args` selects, from the root, and the other arguments.
-fn find(args: &[Vec<u8>]) -> Result<(Vec<&'static Command>, Vec<Vec<u8>>), Exit> {
-    let mut path: Vec<&'static Command> = vec![&ROOT];
+pub(crate) fn find<A>(
+    root: &'static Command<A>,
+    args: &[Vec<u8>],
+) -> Result<(Path<A>, Vec<Vec<u8>>), Exit> {
+    let mut path = vec![root];
     let mut rest = args.to_vec();
     let mut help = None;
     loop {
         let here = path[path.len() - 1];
-        let known = path.iter().flat_map(|command| command.flags.iter().chain(command.shared));
-        let known: Vec<Flag> = known.copied().collect();
-        let Some(at) = first_word(&known, &rest) else { return Ok((path, rest)) };
+        let Some(at) = first_word(&known(&path), &rest) else { return Ok((path, rest)) };
         if here.below.is_empty() {
             return Ok((path, rest));
         }
         let word = String::from_utf8_lossy(&rest[at]).into_owned();
         match pick(here.below.iter(), &word) {
-            Some(command) if command.action == Some(Action::Help) => {
+            Some(command) if command.name == "help" => {
                 rest.remove(at);
                 rest.insert(0, b"--help".to_vec());
                 help = Some(command);
@@ -177,30 +222,33 @@ fn find(args: &[Vec<u8>]) -> Result<(Vec<&'static Command>, Vec<Vec<u8>>), Exit>
             None if path.len() > 1 => return Ok((path, rest)),
             None if let Some(help) = help => {
                 rest.retain(|arg| arg != b"--help");
-                return Ok((vec![&ROOT, help], rest));
+                return Ok((vec![root, help], rest));
             }
             None => {
-                let text = format!(
-                    "unknown command {} for \"{NAME}\"",
-                    holdfast_settings::go_notation::quote(&word)
-                );
+                let (tool, quoted) = (root.name, holdfast_settings::go_notation::quote(&word));
+                let text = format!("unknown command {quoted} for \"{tool}\"");
                 let meant = nearest(&word, here.below.iter().map(|command| command.name));
                 let hint = meant.map(|meant| format!("\nDid you mean this?\n\t{meant}\n\n"));
                 let hint = hint.unwrap_or_default();
                 return Err(Exit::with_usage(
                     text,
-                    format!("{hint}Run '{NAME} --help' for usage."),
+                    format!("{hint}Run '{tool} --help' for usage."),
                 ));
             }
         }
     }
 }
 
-fn pick(
-    mut commands: impl Iterator<Item = &'static Command> + Clone,
+/// The flags of the last command of a path.
+pub(crate) fn known<A>(path: &[&Command<A>]) -> Vec<Flag> {
+    path.iter().rev().flat_map(|it| it.flags.iter().chain(it.shared)).copied().collect()
+}
+
+fn pick<A>(
+    mut commands: impl Iterator<Item = &'static Command<A>> + Clone,
     word: &str,
-) -> Option<&'static Command> {
-    if let Some(exact) = commands.clone().find(|command| command.name == word) {
+) -> Option<&'static Command<A>> {
+    if let Some(exact) = commands.clone().find(|it| it.name == word || it.alias == Some(word)) {
         return Some(exact);
     }
     let found = commands.find(|command| command.name.starts_with(word))?;
@@ -216,7 +264,7 @@ mod tests {
     use super::*;
     use crate::ctl::flags::Kind;
 
-    fn all_flags(command: &Command) -> Vec<Flag> {
+    fn all_flags<A>(command: &Command<A>) -> Vec<Flag> {
         let own = command.flags.iter().chain(command.shared).copied();
         own.chain(command.below.iter().flat_map(all_flags)).collect()
     }
@@ -224,14 +272,14 @@ mod tests {
     #[test]
     fn boolean_and_numeric_flags_accept_the_notations_of_go() {
         let proxies = [crate::proxy::tcp::FLAGS, crate::proxy::grpc::FLAGS].concat();
-        for flag in [all_flags(&ROOT), proxies].concat() {
+        for flag in [all_flags(&ROOT), all_flags(&crate::etcdutl::ROOT), proxies].concat() {
             let forms: &[(&str, &str)] = match flag.kind {
                 Kind::Switch => {
                     &[("", "true"), ("=1", "true"), ("=T", "true"), ("=False", "false")]
                 }
                 Kind::Number | Kind::Count => &[("=0x10", "16"), ("=1_6", "16"), ("=020", "16")],
                 Kind::Span => &[("=90s", "1m30s")],
-                Kind::Text | Kind::List => &[],
+                Kind::Decimal | Kind::Text | Kind::List => &[],
             };
             for (given, meant) in forms {
                 let (mut flags, arg) = (Flags::new(vec![flag]), format!("--{}{given}", flag.name));

@@ -7,7 +7,7 @@
 //! which scripts compare.
 //!
 //! Laws: 1. every known flag has a value, which is its default if none is given; 2. no argument
-//! after `--` is a flag; 3. a value is parsed when it is set, so reading it cannot fail; 4. a value
+//! after `--` is a flag; 3. a value is parsed when it is set, so reading it cannot fail, except a decimal one; 4. a value
 //! may be any bytes, and a flag that takes text keeps them as they are.
 //!
 //! Worked example: with a switch `prefix` and a number `limit`, the arguments
@@ -15,6 +15,11 @@
 //! `invalid argument "x" for "--limit" flag: strconv.ParseInt: parsing "x": invalid syntax`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
+use std::fmt::Display;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+use std::str::FromStr;
 use std::time::Duration;
 
 use holdfast_settings::config::size;
@@ -28,6 +33,8 @@ pub enum Kind {
     Number,
     /// An unsigned number, in Go's notations.
     Count,
+    /// Like a number, but a leading zero does not mean octal. [`Flags::decimal`] parses it.
+    Decimal,
     Text,
     /// A duration in Go's notation.
     Span,
@@ -65,6 +72,10 @@ impl Flag {
         Flag { name, short: None, kind: Kind::Span, default, help }
     }
 
+    pub const fn of(name: &'static str, kind: Kind, help: &'static str) -> Flag {
+        Flag { name, short: None, kind, default: "", help }
+    }
+
     /// The same flag with a one-letter name.
     pub const fn or(mut self, short: char) -> Flag {
         self.short = Some(short);
@@ -82,7 +93,7 @@ impl Flag {
             Kind::Number => go_notation::parse_int(&shown, 0).map(Value::Number),
             Kind::Count => go_notation::parse_uint(&shown, 0).map(Value::Count),
             Kind::Span => go_notation::parse_duration(&shown).map(Value::Span),
-            Kind::Text => Ok(Value::Text { bytes: value.to_vec(), shown }),
+            Kind::Text | Kind::Decimal => Ok(Value::Text { bytes: value.to_vec(), shown }),
             Kind::List => Ok(Value::List(list(&shown))),
         }
     }
@@ -93,7 +104,7 @@ impl Flag {
             Kind::Number => Value::Number(0),
             Kind::Count => Value::Count(0),
             Kind::Span => Value::Span(Duration::ZERO),
-            Kind::Text => Value::Text { bytes: Vec::new(), shown: String::new() },
+            Kind::Text | Kind::Decimal => Value::Text { bytes: Vec::new(), shown: String::new() },
             Kind::List => Value::List(Vec::new()),
         }
     }
@@ -109,7 +120,7 @@ const HELP: Flag = Flag::switch("help", "").or('h');
 
 /// The position of the first argument that is neither a flag nor a flag's value. As in cobra, an
 /// unknown flag is assumed to take a value.
-pub(crate) fn first_word(known: &[Flag], args: &[Vec<u8>]) -> Option<usize> {
+pub fn first_word(known: &[Flag], args: &[Vec<u8>]) -> Option<usize> {
     let has_value = |flag: Option<&Flag>| flag.is_none_or(|flag| flag.kind != Kind::Switch);
     let takes_next = |arg: &[u8]| match arg {
         b"--help" | b"-h" => false,
@@ -317,6 +328,21 @@ impl Flags {
         }
     }
 
+    /// The value of a decimal flag, if it was given. The caller's type sets the range.
+    pub fn decimal<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Option<T>, String> {
+        let text = self.text(name);
+        let number =
+            text.parse::<i128>().or_else(|_| go_notation::parse_int(text, 0).map(i128::from));
+        let plain = number.map_or_else(|_| text.to_owned(), |number| number.to_string());
+        let parsed = self.changed(name).then(|| plain.parse()).transpose();
+        parsed.map_err(|why| invalid(name, text, why))
+    }
+
+    /// The value of a text flag as a path, unless it is empty.
+    pub fn path(&self, name: &str) -> Option<&Path> {
+        Some(Path::new(OsStr::from_bytes(self.bytes(name)))).filter(|path| *path != Path::new(""))
+    }
+
     /// The value of a text flag, for messages and for comparisons with known words. Bytes that are
     /// not UTF-8 are replaced, so keys and passwords are read with [`Flags::bytes`].
     pub fn text(&self, name: &str) -> &str {
@@ -347,6 +373,11 @@ impl Flags {
             _ => &[],
         }
     }
+}
+
+/// The message for a value that its command refuses.
+pub(crate) fn invalid(name: &str, value: &str, why: impl Display) -> String {
+    format!("invalid value '{value}' for '--{name}': {why}")
 }
 
 fn shown(bytes: &[u8]) -> String {

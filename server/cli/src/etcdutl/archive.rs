@@ -27,18 +27,21 @@ use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::Failure;
-use super::command::Verify;
+use super::line::Line;
 use super::print::Form;
 use super::restore::Bar;
+use crate::ctl::flags::Flags;
 
 mod list;
 
 pub use list::list;
 
-/// Whether `--write-out` asks for JSON. The only other form is text.
-fn is_json(form: Form) -> Result<bool, Failure> {
-    match form {
-        Form::Simple | Form::Json => Ok(form == Form::Json),
+/// Checks the command line. Returns whether `--write-out` asks for JSON, and not for text.
+fn is_json(line: &Line) -> Result<bool, Failure> {
+    line.no_operand()?;
+    line.require(&["from"])?;
+    match line.own_form()? {
+        form @ (Form::Simple | Form::Json) => Ok(form == Form::Json),
         _ => Err(Failure::of_line("this command prints text or JSON: use -w simple or -w json")),
     }
 }
@@ -71,9 +74,9 @@ impl Report {
 }
 
 /// Restores the archive into a directory that is removed afterwards.
-pub fn verify(flags: &Verify, form: Form) -> Result<String, Failure> {
-    let (is_json, mut report) = (is_json(form)?, Report::default());
-    let verified = verify_timelines(flags, &mut report);
+pub fn verify(line: &Line) -> Result<String, Failure> {
+    let (is_json, mut report) = (is_json(line)?, Report::default());
+    let verified = verify_timelines(&line.flags, &mut report);
     if verified.is_err() && IS_INTERRUPTED.load(Ordering::Acquire) {
         // The check has failed because its files are being removed. The other thread ends the
         // process.
@@ -95,8 +98,9 @@ pub fn verify(flags: &Verify, form: Form) -> Result<String, Failure> {
     Err(error.into())
 }
 
-fn verify_timelines(flags: &Verify, report: &mut Report) -> Result<(), String> {
-    let archived = Archived::open(&flags.archive.from, flags.archive.archive_keys.as_deref())?;
+fn verify_timelines(flags: &Flags, report: &mut Report) -> Result<(), String> {
+    let archived = Archived::open(flags.text("from"), flags.path("archive-keys"))?;
+    let is_whole = flags.switch("all");
     let catalog = &archived.catalog;
     let timelines = catalog.timelines().filter(|(_, inventory)| !inventory.is_empty());
     let newest =
@@ -107,18 +111,17 @@ fn verify_timelines(flags: &Verify, report: &mut Report) -> Result<(), String> {
     let restored = timelines.clone().find(|(timeline, _)| Some(*timeline) == restored);
     let (newest, _) = restored.or(newest).ok_or("there is no snapshot in the archive yet")?;
     let rivals = catalog.rivals(newest, Target::Newest);
-    let timelines =
-        timelines.filter(|(one, _)| flags.all || *one == newest || rivals.contains(one));
-    let work = WorkDir::new(flags.work_dir.clone().unwrap_or_else(std::env::temp_dir))?;
+    let timelines = timelines.filter(|(one, _)| is_whole || *one == newest || rivals.contains(one));
+    let work = WorkDir::new(flags.path("work-dir").map_or_else(std::env::temp_dir, Into::into))?;
     let mut bar = Bar::new();
     for (timeline, all) in timelines {
         report.text += &head(catalog, timeline);
         let readable = archived.readable(timeline);
         let is_hidden = readable.objects().count() < all.objects().count();
-        if readable.is_empty() || (flags.all && is_hidden) {
+        if readable.is_empty() || (is_whole && is_hidden) {
             return Err(format!("objects of timeline {} are {OTHER_KEYS}", timeline.0));
         }
-        let first = if flags.all { 0 } else { readable.bases().len().saturating_sub(2) };
+        let first = if is_whole { 0 } else { readable.bases().len().saturating_sub(2) };
         work.verify(&archived, &readable, first, report, &mut bar)?;
         // This fails if entries are missing after the last one that was applied.
         archived.plan(Target::Newest, Some(timeline))?;

@@ -1,12 +1,11 @@
 //! The commands `check` and `salvage`, which etcdutl does not have: their output and exit codes.
 
 use std::io::{self, BufWriter, Write};
-use std::path::Path;
 
 use holdfast_recovery::restore::{self, Accepted, Verdict};
 
 use super::Failure;
-use super::command::Salvage;
+use super::line::Line;
 use super::print::Form;
 
 /// The exit code for damage that costs no data.
@@ -16,24 +15,27 @@ const REDUNDANT: i32 = 2;
 const LACKING: i32 = 3;
 
 /// Prints the report. Returns no further text.
-pub fn check(data_dir: &Path, form: Form) -> Result<Vec<u8>, Failure> {
-    require_text(form)?;
+pub fn check(line: &Line) -> Result<String, Failure> {
+    let data_dir = line.one_operand("check")?;
+    require_text(line.own_form()?)?;
     let (verdict, report) = restore::check_member(data_dir)?;
     print(|out| out.write_all(report.as_bytes()))?;
     match verdict {
-        Verdict::Whole => Ok(Vec::new()),
+        Verdict::Whole => Ok(String::new()),
         Verdict::Redundant => Err(reported(REDUNDANT)),
         Verdict::Lacking => Err(reported(LACKING)),
     }
 }
 
 /// Writes the snapshot, and prints the report, which may be too long for memory. Returns no further text.
-pub fn salvage(data_dir: &Path, flags: &Salvage, form: Form) -> Result<Vec<u8>, Failure> {
-    require_text(form)?;
-    let accepted = Accepted { doubtful_keys: flags.keep_doubtful, no_auth: flags.without_auth };
-    let salvaged = restore::salvage_member(data_dir, &flags.output, accepted)?;
-    print(|out| salvaged.report(&flags.output, out))?;
-    if salvaged.is_complete() { Ok(Vec::new()) } else { Err(reported(LACKING)) }
+pub fn salvage(line: &Line) -> Result<String, Failure> {
+    let (data_dir, output) = (line.one_operand("salvage")?, line.path("output"));
+    require_text(line.own_form()?)?;
+    let [doubtful_keys, no_auth] =
+        ["keep-doubtful", "without-auth"].map(|it| line.flags.switch(it));
+    let salvaged = restore::salvage_member(data_dir, output, Accepted { doubtful_keys, no_auth })?;
+    print(|out| salvaged.report(output, out))?;
+    if salvaged.is_complete() { Ok(String::new()) } else { Err(reported(LACKING)) }
 }
 
 fn reported(code: i32) -> Failure {

@@ -1,16 +1,16 @@
 //! The command `hashkv`: the hash that `etcdctl endpoint hashkv` shows for a running member.
 
-use std::ffi::OsString;
-use std::path::Path;
-
 use holdfast_etcdfile::{Database, Error};
 use holdfast_recovery::restore::open_snapshot;
 
 use super::Failure;
-use super::print::{Field, Form, print};
+use super::line::Line;
+use super::print::{Field, print};
 
-pub fn run(filename: &OsString, revision: i64, form: Form) -> Result<String, Failure> {
-    let file = open_snapshot(Path::new(filename))?;
+pub fn run(line: &Line) -> Result<String, Failure> {
+    let filename = line.one_operand("hashkv").map_err(|failure| failure.sentence)?;
+    let (revision, form) = (line.flags.number("rev"), line.form()?);
+    let file = open_snapshot(filename)?;
     let damaged = |error: Error| Failure::from(format!("{}: {error}", filename.display()));
     let database = Database::open(&file).map_err(damaged)?;
     let state = database.state().map_err(damaged)?;

@@ -7,11 +7,11 @@
 
 use std::sync::Arc;
 
-use clap::Subcommand;
 use signal_hook::consts::SIGTERM;
 use signal_hook::flag::register_conditional_shutdown;
 
 use super::Failure;
+use super::line::Line;
 
 mod hook;
 mod plan;
@@ -20,26 +20,17 @@ mod root;
 mod scale;
 mod upload;
 
-/// `pod`
-#[derive(Debug, Subcommand)]
-pub enum Task {
-    /// Restores a backup for the first member of --initial-cluster, if no member has data
-    Restore(restore::Flags),
-    /// Adds and removes members, one at a time, until the cluster has the wanted ones
-    #[command(after_help = "The variables ETCDCTL_* give the endpoints, certificates and user.")]
-    Scale(scale::Flags),
-    /// Passes the snapshot on the standard input to a waiting `pod restore --upload`
-    Upload,
+pub use restore::run as restore;
+pub use scale::run as scale;
+
+pub fn upload(line: &Line) -> Result<String, Failure> {
+    line.no_operand()?;
+    end_at_sigterm()?;
+    upload::run()
 }
 
-/// Runs a task, and returns its final message.
-pub fn run(task: Task) -> Result<String, Failure> {
-    // The first process of a container ignores a signal that it has no handler for.
-    register_conditional_shutdown(SIGTERM, 128 + SIGTERM, Arc::new(true.into()))
-        .map_err(|cause| format!("listening for signals: {cause}"))?;
-    match task {
-        Task::Restore(flags) => restore::run(&flags),
-        Task::Scale(flags) => scale::run(&flags),
-        Task::Upload => upload::run(),
-    }
+/// The first process of a container ignores a signal that it has no handler for.
+fn end_at_sigterm() -> Result<(), Failure> {
+    let handler = register_conditional_shutdown(SIGTERM, 128 + SIGTERM, Arc::new(true.into()));
+    handler.map(drop).map_err(|cause| format!("listening for signals: {cause}").into())
 }

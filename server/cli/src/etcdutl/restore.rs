@@ -1,7 +1,6 @@
 //! The command `snapshot restore`: its flags, a progress bar, and the final message.
 
 use std::io::{self, IsTerminal, Write};
-use std::path::Path;
 
 use holdfast_archive::inventory::Target;
 use holdfast_archive::name::Timeline;
@@ -9,20 +8,30 @@ use holdfast_archive::time::Time;
 use holdfast_core::id::Revision;
 use holdfast_member::identity::Hex;
 use holdfast_recovery::restore::{Order, Restored, Source, restore};
-use holdfast_settings::config::Config;
 use holdfast_settings::config::ids::InitialFlags;
+use holdfast_settings::config::{Config, size};
 use holdfast_settings::go_notation;
 use holdfast_settings::log_options::Format;
 use holdfast_telemetry::logging::report_step;
 
 use super::Failure;
-use super::command::Restore;
+use super::line::{Line, with_usage};
+use crate::ctl::flags::{Flags, invalid};
+
+/// The flags that choose what is restored from an archive.
+pub(super) const OF_ARCHIVES: [&str; 5] =
+    ["from", "archive-keys", "to-revision", "to-time", "timeline"];
 
 /// Makes the data directory and returns the final message.
-pub fn run(flags: &Restore) -> Result<String, Failure> {
-    let (from, bump_revision, config) = (source(flags)?, bump_revision(flags)?, config(flags)?);
-    let order =
-        Order { from, config: &config, skip_hash_check: flags.skip_hash_check, bump_revision };
+pub fn run(line: &Line) -> Result<String, Failure> {
+    let (flags, unused) = (&line.flags, "initial-memory-map-size");
+    if line.has(unused) {
+        let size = go_notation::parse_uint(&size::expanded(flags.text(unused)), 0);
+        size.map_err(|why| with_usage(invalid(unused, flags.text(unused), why)))?;
+    }
+    let (from, bump_revision, config) = (source(line)?, bump_revision(flags)?, config(flags)?);
+    let skip_hash_check = flags.switch("skip-hash-check");
+    let order = Order { from, config: &config, skip_hash_check, bump_revision };
     let mut bar = Bar::new();
     let restored = restore(&order, &mut |done, total| bar.show(done, total));
     bar.end();
@@ -33,24 +42,34 @@ pub fn run(flags: &Restore) -> Result<String, Failure> {
     Ok(text)
 }
 
-fn source(flags: &Restore) -> Result<Source<'_>, Failure> {
-    match (&flags.from, &flags.filename[..]) {
-        (Some(url), _) => {
-            let (keys, timeline) = (flags.archive_keys.as_deref(), flags.timeline.map(Timeline));
-            Ok(Source::Archive {
-                url,
-                keys,
-                target: target(flags.to_revision, flags.to_time.as_deref())?,
-                timeline,
-            })
-        }
-        (None, [path]) => Ok(Source::Path(Path::new(path))),
-        (None, _) => Err(Failure::of_line("snapshot restore requires exactly one argument")),
+fn source(line: &Line) -> Result<Source<'_>, Failure> {
+    if !line.operands.is_empty() {
+        line.exclude(&OF_ARCHIVES, "<filename>")?;
+    } else if OF_ARCHIVES.iter().any(|name| line.has(name)) {
+        return archive(line);
     }
+    line.one_operand("snapshot restore").map(Source::Path)
 }
 
-/// The point of the archive to restore, as the flags name it.
-pub(super) fn target(revision: Option<i64>, time: Option<&str>) -> Result<Target, Failure> {
+/// The archive, and the point in it that the flags name.
+pub(super) fn archive(line: &Line) -> Result<Source<'_>, Failure> {
+    let flags = &line.flags;
+    let revision = flags.decimal("to-revision").map_err(with_usage)?;
+    let timeline = flags.decimal("timeline").map_err(with_usage)?.map(Timeline);
+    if revision.is_some() {
+        line.exclude(&["to-time"], "--to-revision")?;
+    }
+    line.require(&["from"])?;
+    let target = target(revision, line.has("to-time").then(|| flags.text("to-time")))?;
+    Ok(Source::Archive {
+        url: flags.text("from"),
+        keys: flags.path("archive-keys"),
+        target,
+        timeline,
+    })
+}
+
+fn target(revision: Option<i64>, time: Option<&str>) -> Result<Target, Failure> {
     match (revision, time) {
         (Some(revision), _) => Ok(Target::Revision(Revision(revision))),
         (None, Some(text)) => Time::of_text(text).map(Target::Time).ok_or_else(|| {
@@ -67,8 +86,9 @@ pub(super) fn target(revision: Option<i64>, time: Option<&str>) -> Result<Target
     }
 }
 
-fn bump_revision(flags: &Restore) -> Result<Option<u64>, Failure> {
-    match (flags.bump_revision, flags.mark_compacted) {
+fn bump_revision(flags: &Flags) -> Result<Option<u64>, Failure> {
+    let bump = flags.changed("bump-revision").then(|| flags.count("bump-revision"));
+    match (bump, flags.switch("mark-compacted")) {
         (None | Some(0), true) => {
             Err(Failure::of_line("--mark-compacted disallowed if --bump-revision is 0"))
         }
@@ -79,16 +99,16 @@ fn bump_revision(flags: &Restore) -> Result<Option<u64>, Failure> {
     }
 }
 
-fn config(flags: &Restore) -> Result<Config, Failure> {
+fn config(flags: &Flags) -> Result<Config, Failure> {
     let initial = InitialFlags {
-        name: &flags.name,
-        peer_urls: &flags.initial_advertise_peer_urls,
-        cluster: &flags.initial_cluster,
-        token: &flags.initial_cluster_token,
+        name: flags.text("name"),
+        peer_urls: flags.text("initial-advertise-peer-urls"),
+        cluster: flags.text("initial-cluster"),
+        token: flags.text("initial-cluster-token"),
     };
     let config = initial.config()?;
-    let data_dir = flags.data_dir.clone().unwrap_or(config.data_dir);
-    Ok(Config { data_dir, wal_dir: flags.wal_dir.clone(), ..config })
+    let data_dir = flags.path("data-dir").map_or(config.data_dir, Into::into);
+    Ok(Config { data_dir, wal_dir: flags.path("wal-dir").map(Into::into), ..config })
 }
 
 pub(super) fn report(order: &Order<'_>, restored: &Restored) -> String {

@@ -5,9 +5,7 @@
 //!
 //! A store without changes shows revision 1, which the restored cluster has. etcd shows 0.
 
-use std::ffi::OsString;
 use std::fs::File;
-use std::path::Path;
 
 use holdfast_etcdfile::{Database, State, check_sum};
 use holdfast_member::restore::failed_check;
@@ -16,12 +14,14 @@ use holdfast_recovery::restore::open_snapshot;
 use holdfast_settings::go_notation;
 
 use super::Failure;
-use super::print::{Field, Form, print};
+use super::line::Line;
+use super::print::{Field, print};
 
-pub fn run(filename: &OsString, form: Form) -> Result<String, Failure> {
-    let file = open_snapshot(Path::new(filename))?;
+pub fn run(line: &Line) -> Result<String, Failure> {
+    let (filename, form) = (line.one_operand("snapshot status")?, line.form()?);
+    let file = open_snapshot(filename)?;
     let damaged = |why: String| Failure::from(format!("{}: {why}", filename.display()));
-    check_sum(&file, |_| {}).map_err(|error| failed_check(&error, Path::new(filename)))?;
+    check_sum(&file, |_| {}).map_err(|error| failed_check(&error, filename))?;
     let database = Database::open(&file).map_err(|error| damaged(error.to_string()))?;
     let found = look(&database).map_err(damaged)?;
     let field = |title, name, key, text, value| Field { title, name, key, text, value };

@@ -1,18 +1,18 @@
 //! The commands `defrag` and `migrate`, which change nothing. Holdfast's files need neither, but
 //! scripts for etcd call them on stopped members.
 
-use std::path::Path;
-
 use holdfast_recovery::datadir::check_has_member;
 use holdfast_settings::log_options::Format;
 use holdfast_telemetry::logging::report_step;
 
 use super::Failure;
-use super::command::Migrate;
+use super::line::Line;
 
 /// Explains that no defragmentation is needed. Also logs the message of etcdutl for which scripts
 /// wait.
-pub fn defrag(data_dir: &Path) -> Result<String, Failure> {
+pub fn defrag(line: &Line) -> Result<String, Failure> {
+    line.require(&["data-dir"])?;
+    let data_dir = line.path("data-dir");
     check_has_member(data_dir)?;
     let path = data_dir.to_string_lossy();
     report_step(Format::Console, "finished defragmenting directory", &[("path", &path)]);
@@ -21,8 +21,10 @@ pub fn defrag(data_dir: &Path) -> Result<String, Failure> {
 }
 
 /// Explains that the directory can be used as it is.
-pub fn migrate(order: &Migrate) -> Result<String, Failure> {
-    let version = order.target_version.split_once('.');
+pub fn migrate(line: &Line) -> Result<String, Failure> {
+    line.require(&["data-dir", "target-version"])?;
+    let (data_dir, given) = (line.path("data-dir"), line.flags.text("target-version"));
+    let version = given.split_once('.');
     let version =
         version.and_then(|(major, minor)| Some((major.parse().ok()?, minor.parse().ok()?)));
     match version {
@@ -31,12 +33,11 @@ pub fn migrate(order: &Migrate) -> Result<String, Failure> {
             return Err(Failure::of_line("target version \"3.5\" is the lowest one"));
         }
         _ => {
-            let given = &order.target_version;
             let sentence = format!("wrong target version {given:?}: use 3.5, 3.6 or 3.7");
             return Err(Failure::of_line(sentence));
         }
     }
-    check_has_member(&order.data_dir)?;
-    let place = order.data_dir.display();
+    check_has_member(data_dir)?;
+    let place = data_dir.display();
     Ok(format!("{place} needs no migration: its format does not depend on etcd's version\n"))
 }

@@ -4,7 +4,7 @@ use super::*;
 
 fn run(line: &str) -> Result<String, Failure> {
     let args: Vec<OsString> = line.split_whitespace().map(OsString::from).collect();
-    Ok(String::from_utf8(answer(&args)?).expect("all of it is text"))
+    answer(&args)
 }
 
 fn refused(line: &str) -> (i32, String) {
@@ -30,6 +30,11 @@ fn help_and_version_work_without_further_arguments() {
 fn a_wrong_command_line_is_refused_like_etcdutl_does() {
     let cases = [
         ("start", 1, r#"unknown command "start" for "etcdutl""#),
+        ("snapshot save a", 1, r#"unknown command "save" for "etcdutl""#),
+        ("defrag --data-dir=", 1, r#"required flag(s) "data-dir" not set"#),
+        ("snapshot restore --timeline 1", 1, r#"required flag(s) "from" not set"#),
+        ("snapshot list --from a b", 1, "unknown flag: b"),
+        ("salvage a -o=", 1, "invalid value '' for '--output': a path is required"),
         ("version --all=1", 1, "unknown flag: --all"),
         ("defrag", 1, r#"required flag(s) "data-dir" not set"#),
         ("migrate --force", 1, r#"required flag(s) "data-dir", "target-version" not set"#),
@@ -89,61 +94,54 @@ fn the_flags_for_an_archive_are_refused_with_a_file() {
     }
 }
 
-/// Each flag of each command, with the names of that command.
-fn all_flags(command: &'static clap::Command) -> Vec<(String, &'static clap::Arg)> {
-    let own = command.get_arguments().filter(|arg| arg.get_long().is_some());
-    let below = command.get_subcommands().flat_map(|below| {
-        all_flags(below)
-            .into_iter()
-            .map(|(names, arg)| (format!("{} {names}", below.get_name()), arg))
-    });
-    own.map(|arg| (String::new(), arg)).chain(below).collect()
+#[test]
+fn contradicting_flags_and_malformed_values_are_refused() {
+    for (line, why) in [
+        ("s restore --from a --to-time b --to-revision 1", "cannot be used"),
+        ("s restore --from a --timeline=-1", "invalid value '-1'"),
+        ("s restore a --initial-memory-map-size x", "invalid value 'x'"),
+        ("pod restore --installing=0 --upload --snapshot a -- b", "cannot be used"),
+        ("pod restore --installing=0 --snapshot a --from b -- c", "cannot be used"),
+        ("pod restore --installing=0 --upload=false -- a", "required"),
+        ("pod restore --installing=0 --upload", "required"),
+        ("pod restore --installing=no --upload -- a", "invalid value 'no'"),
+        ("pod scale --peer-urls a --only both", "invalid value 'both'"),
+    ] {
+        let (code, sentence) = refused(line);
+        assert!(code == 1 && sentence.contains(why), "{line}: {sentence}");
+    }
 }
 
-fn spelled(line: &str) -> Result<Vec<OsString>, String> {
-    go_line::for_clap(&DESCRIPTION, &Vec::from_iter(line.split_whitespace().map(OsString::from)))
+/// The command's name, its flags and its operands.
+fn parsed(line: &str) -> (&'static str, Flags, Vec<Vec<u8>>) {
+    let args = Vec::from_iter(line.split(' ').map(Vec::from));
+    let (path, rest) = find(&ROOT, &args).expect(line);
+    let mut flags = Flags::new(known(&path));
+    let operands = flags.parse(&rest).expect(line).all;
+    (path[path.len() - 1].name, flags, operands)
 }
 
 #[test]
-fn boolean_and_numeric_flags_accept_the_notations_of_go() {
-    let (mut switches, mut numbers) = (0, 0);
-    for (command, arg) in all_flags(&DESCRIPTION) {
-        let name = arg.get_long().expect("it is a flag");
-        let with = |value: &str| spelled(&format!("{command} --{name}={value}"));
-        let takes = |value: &str| {
-            let alone =
-                clap::Arg::new("it").long("it").value_parser(arg.get_value_parser().clone());
-            clap::Command::new("").arg(alone).try_get_matches_from(["", "--it", value]).is_ok()
-        };
-        if takes("true") && !takes("x") {
-            for (value, meant) in [("1", "true"), ("T", "true"), ("f", "false"), ("False", "false")]
-            {
-                assert_eq!(with(value), with(meant), "{command} --{name}={value}");
-            }
-            assert!(with("true").is_ok() && with("true") != with("false"), "{command} --{name}");
-            switches += 1;
-        } else if takes("16") && !takes("x") {
-            for value in ["0x10", "1_6", "0b10000", "0o20"] {
-                assert_eq!(with(value), with("16"), "{command} --{name}={value}");
-            }
-            numbers += 1;
+fn a_leading_zero_means_octal_only_in_the_flags_of_etcdutl() {
+    for (value, meant) in [("010", 10), ("0x10", 16), ("1_6", 16), ("0b10000", 16), ("0o20", 16)] {
+        for name in ["to-revision", "timeline"] {
+            let (_, flags, _) = parsed(&format!("s restore --{name} {value}"));
+            assert_eq!(flags.decimal::<u32>(name), Ok(Some(meant)), "{name} {value}");
         }
     }
-    assert!(switches >= 7 && numbers >= 8, "{switches} switches, {numbers} numbers");
+    assert_eq!(parsed("hashkv --rev 010").1.number("rev"), 8);
 }
 
 #[test]
-fn a_command_line_of_etcdutl_is_translated_for_clap() {
-    for (given, meant) in [
-        ("--rev 010 hash a -wjson", "hashkv --write-out=json --rev=8 -- a"),
-        ("s --name a res --name b --data-dir= f", "snapshot restore --name=b -- f"),
-        ("s restore --to-revision 010", "snapshot restore --to-revision=010"),
-        ("s restore --skip-hash-check --skip-hash-check=0", "snapshot restore"),
-        ("pod restore --upload=t -- --name=x", "pod restore --upload -- --name=x"),
-        ("salvage -h=true", "salvage --help"),
-    ] {
-        assert_eq!(spelled(given).expect(given).join(OsStr::new(" ")), meant);
-    }
+fn flags_may_stand_before_their_command_and_the_last_value_counts() {
+    let (name, flags, operands) = parsed("--rev 1 hash a -wjson");
+    assert_eq!((name, flags.text("write-out"), operands), ("hashkv", "json", vec![b"a".to_vec()]));
+    let (name, flags, _) = parsed("s --name a res --name b --data-dir= f");
+    assert_eq!((name, flags.text("name"), flags.path("data-dir")), ("restore", "b", None));
+    assert!(!parsed("s restore --skip-hash-check --skip-hash-check=0").1.switch("skip-hash-check"));
+    assert_eq!(parsed("pod restore --upload=t -- --name=x").2, [b"--name=x"]);
+    assert_eq!(run("salvage -h=true"), run("help salvage"));
+    assert_eq!(run("snapshot help list"), run("snapshot list --help"));
 }
 
 #[test]

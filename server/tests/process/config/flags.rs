@@ -209,10 +209,10 @@ fn called(name: &str, args: &[&str]) -> (Option<i32>, String) {
 #[test]
 fn a_command_line_tool_never_starts_a_server() {
     let calls: [(&str, &[&str], i32, &str); 9] = [
-        ("etcdutl", &[], 0, "Usage: etcdutl"),
+        ("etcdutl", &[], 0, "Usage:\n  etcdutl"),
         ("etcdutl", &["snapshot", "status", "x"], 1, "Error: open x: no such file or directory"),
         ("etcdutl-3.7", &["version"], 0, "etcdutl version: 3.7."),
-        ("holdfast", &["util"], 0, "Usage: etcdutl"),
+        ("holdfast", &["util"], 0, "Usage:\n  etcdutl"),
         ("holdfast", &["util", "defrag"], 1, "Error: required flag(s) \"data-dir\" not set"),
         ("etcdctl", &[], 0, "etcdctl"),
         ("etcdctl-3.7", &["version"], 0, "etcdctl version: 3.7."),

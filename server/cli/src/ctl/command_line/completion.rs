@@ -10,8 +10,8 @@ use clap::builder::PossibleValuesParser;
 use clap::{Arg, ArgAction, ValueHint};
 use clap_complete::Shell;
 
+use super::Command;
 use super::table::ROOT;
-use super::{Action, Command};
 use crate::ctl::flags::{Flag, Kind};
 
 /// The shells that etcdctl has scripts for.
@@ -27,17 +27,17 @@ pub fn shells() -> PossibleValuesParser {
 }
 
 pub fn script(shell: &str) -> Option<Vec<u8>> {
-    write(shell, described(&ROOT))
+    write(shell, &ROOT)
 }
 
-pub fn write(shell: &str, mut program: clap::Command) -> Option<Vec<u8>> {
+pub(crate) fn write<A>(shell: &str, root: &'static Command<A>) -> Option<Vec<u8>> {
     let (_, shell) = SHELLS.into_iter().find(|(name, _)| *name == shell)?;
-    let (name, mut out) = (program.get_name().to_owned(), Vec::new());
-    clap_complete::generate(shell, &mut program, name, &mut out);
+    let mut out = Vec::new();
+    clap_complete::generate(shell, &mut described(root), root.name, &mut out);
     Some(out)
 }
 
-fn described(command: &'static Command) -> clap::Command {
+fn described<A>(command: &'static Command<A>) -> clap::Command {
     clap::Command::new(command.name)
         .about(command.help)
         .args(args(command))
@@ -46,7 +46,7 @@ fn described(command: &'static Command) -> clap::Command {
         .disable_help_subcommand(true)
 }
 
-fn args(command: &'static Command) -> impl Iterator<Item = Arg> {
+fn args<A>(command: &'static Command<A>) -> impl Iterator<Item = Arg> {
     let own = command.flags.iter().map(arg);
     own.chain(command.shared.iter().map(|flag| arg(flag).global(true)))
 }
@@ -64,16 +64,17 @@ fn arg(flag: &'static Flag) -> Arg {
         "order" => arg.value_parser(choice(&["ASCEND", "DESCEND"])),
         "sort-by" => arg.value_parser(choice(&["CREATE", "KEY", "MODIFY", "VALUE", "VERSION"])),
         "consistency" => arg.value_parser(choice(&["l", "s"])),
+        "only" => arg.value_parser(choice(&["add", "remove"])),
         "cacert" | "cert" | "key" => arg.value_hint(ValueHint::FilePath),
         _ => arg,
     }
 }
 
 /// The operand that a shell can complete, if the command has one.
-fn operand(command: &'static Command) -> Option<Arg> {
-    match command.action? {
-        Action::SnapshotSave => Some(Arg::new("filename").value_hint(ValueHint::FilePath)),
-        Action::Completion => Some(Arg::new("shell").value_parser(shells())),
+fn operand<A>(command: &'static Command<A>) -> Option<Arg> {
+    match command.usage {
+        "<filename>" | "<data-dir>" => Some(Arg::new("filename").value_hint(ValueHint::FilePath)),
+        _ if command.name == "completion" => Some(Arg::new("shell").value_parser(shells())),
         _ => None,
     }
 }

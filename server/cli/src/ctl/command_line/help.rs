@@ -1,7 +1,7 @@
 //! The help texts of the commands.
 //!
-//! Law: the help of a command lists all its flags and operands, except the global flags. These have
-//! a help text of their own, as in etcdctl.
+//! Law: the help of a command lists all its flags and operands, except ctl's global flags. These
+//! have a help text of their own, as in etcdctl.
 //!
 //! Worked example: `help endpoint status` says that `--cluster` belongs to all commands of
 //! `endpoint`.
@@ -10,7 +10,7 @@ use super::table::{GLOBAL, SECTIONS};
 use super::{Command, NAME};
 use crate::ctl::flags::{Flag, Kind};
 
-pub fn page(path: &[&'static Command]) -> String {
+pub fn page<A>(path: &[&Command<A>]) -> String {
     let command = path[path.len() - 1];
     let details = match command.details {
         "" => String::new(),
@@ -21,11 +21,14 @@ pub fn page(path: &[&'static Command]) -> String {
         [] => String::new(),
         _ => format!("Use \"{words} [command] --help\" for more about a command.\n"),
     };
-    let hint = format!("Use \"{NAME} options\" for the options of every command.\n");
+    let hint = match path[0].name {
+        NAME => "Use \"etcdctl options\" for the options of every command.\n",
+        _ => "",
+    };
     format!("{}\n{details}\n{}{more}{hint}", command.help, usage(path))
 }
 
-pub fn usage(path: &[&'static Command]) -> String {
+pub fn usage<A>(path: &[&Command<A>]) -> String {
     let command = path[path.len() - 1];
     let words = words(path);
     let mut out = match command.action {
@@ -33,7 +36,8 @@ pub fn usage(path: &[&'static Command]) -> String {
         Some(_) => format!("Usage:\n  {words} {} [flags]\n", command.usage),
         None => format!("Usage:\n  {words} [command]\n"),
     };
-    if path.len() == 1 {
+    let is_ctl = path[0].name == NAME;
+    if is_ctl && path.len() == 1 {
         for (title, names) in SECTIONS {
             let named = command.below.iter().filter(|below| names.contains(&below.name));
             out.push_str(&format!("\n{title}\n{}", commands(named)));
@@ -45,8 +49,11 @@ pub fn usage(path: &[&'static Command]) -> String {
     }
     let own: Vec<Flag> = command.flags.iter().chain(command.shared).copied().collect();
     out.push_str(&format!("\nFlags:\n{}", table(&own, true)));
-    let above: Vec<Flag> =
-        path[1..path.len() - 1].iter().flat_map(|above| above.shared).copied().collect();
+    let above: Vec<Flag> = path[usize::from(is_ctl)..path.len() - 1]
+        .iter()
+        .flat_map(|above| above.shared)
+        .copied()
+        .collect();
     if !above.is_empty() {
         out.push_str(&format!("\nGlobal Flags:\n{}", table(&above, false)));
     }
@@ -64,12 +71,12 @@ pub fn options() -> String {
     format!("The following options can be passed to any command:\n\n{}", table(GLOBAL, false))
 }
 
-fn words(path: &[&'static Command]) -> String {
+fn words<A>(path: &[&Command<A>]) -> String {
     let words: Vec<&str> = path.iter().map(|command| command.name).collect();
     words.join(" ")
 }
 
-fn commands(all: impl Iterator<Item = &'static Command>) -> String {
+fn commands<A: 'static>(all: impl Iterator<Item = &'static Command<A>>) -> String {
     // The column is as wide as the longest top-level name, so that all sections line up.
     all.map(|command| format!("  {:11} {}\n", command.name, command.help)).collect()
 }
@@ -87,7 +94,7 @@ fn table(flags: &[Flag], with_help: bool) -> String {
 fn row(flag: &Flag) -> (String, String) {
     let kind = match flag.kind {
         Kind::Switch => "",
-        Kind::Number => " int",
+        Kind::Number | Kind::Decimal => " int",
         Kind::Count => " uint",
         Kind::Text => " string",
         Kind::Span => " duration",

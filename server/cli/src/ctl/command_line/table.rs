@@ -8,7 +8,7 @@
 use holdfast_border::steps::Program;
 use holdfast_net::proto::etcdserverpb::downgrade_request::DowngradeAction;
 
-use super::{Action, Command, NAME};
+use super::{Action, Command, NAME, group, leaf};
 use crate::ctl::commands::auth::Verb;
 use crate::ctl::flags::{Flag, Flags, Kind};
 
@@ -44,6 +44,7 @@ const NONE: &[Flag] = &[];
 
 pub const ROOT: Command = Command {
     name: NAME,
+    alias: None,
     usage: "",
     help: "Reads, writes and watches keys, and looks after a cluster.",
     details: "",
@@ -503,34 +504,6 @@ const PERMISSION_FLAGS: &[Flag] = &[
     Flag::switch("prefix", "all keys that start with the key"),
     Flag::switch("from-key", "all keys from the key on"),
 ];
-
-const fn leaf(
-    name: &'static str,
-    usage: &'static str,
-    help: &'static str,
-    flags: &'static [Flag],
-    action: Action,
-) -> Command {
-    let action = Some(action);
-    Command { name, usage, help, details: "", flags, shared: NONE, below: &[], action }
-}
-
-const fn group(
-    name: &'static str,
-    help: &'static str,
-    shared: &'static [Flag],
-    below: &'static [Command],
-) -> Command {
-    let usage = "<subcommand>";
-    Command { name, usage, help, details: "", flags: NONE, shared, below, action: None }
-}
-
-impl Command {
-    const fn details(mut self, details: &'static str) -> Command {
-        self.details = details;
-        self
-    }
-}
 
 const GET_FLAGS: &[Flag] = &[
     Flag::text("consistency", "l", "l: linearizable, s: serializable"),

@@ -11,8 +11,7 @@ use serde_json::{Value, json};
 
 use super::{head, is_json};
 use crate::etcdutl::Failure;
-use crate::etcdutl::command::Archive;
-use crate::etcdutl::print::Form;
+use crate::etcdutl::line::Line;
 
 struct Listed {
     timeline: Timeline,
@@ -24,9 +23,9 @@ struct Listed {
 }
 
 /// Prints the points in time that can be restored. Fails if there are none.
-pub fn list(flags: &Archive, form: Form) -> Result<String, Failure> {
-    let is_json = is_json(form)?;
-    let archived = Archived::open(&flags.from, flags.archive_keys.as_deref())?;
+pub fn list(line: &Line) -> Result<String, Failure> {
+    let (is_json, from) = (is_json(line)?, line.flags.text("from"));
+    let archived = Archived::open(from, line.flags.path("archive-keys"))?;
     let catalog = &archived.catalog;
     let mut all = Vec::new();
     for (timeline, inventory) in catalog.timelines().filter(|(_, one)| one.last().is_some()) {
@@ -46,7 +45,7 @@ pub fn list(flags: &Archive, form: Form) -> Result<String, Failure> {
             0 => "there is no snapshot in the archive yet, so nothing can be restored".to_owned(),
             _ => format!("all snapshots are {OTHER_KEYS}"),
         };
-        return Err(format!("{}: {why}", flags.from).into());
+        return Err(format!("{from}: {why}").into());
     }
     let cluster = format!("{:x}", archived.cluster.0);
     if is_json {

@@ -11,12 +11,11 @@
 
 use std::collections::BTreeSet;
 
-use clap::ValueEnum;
 use holdfast_core::api::membership::PeerUrl;
 use holdfast_net::proto::etcdserverpb::Member;
 
 /// One half of the work.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Only {
     /// Removes no member
     Add,
@@ -25,16 +24,13 @@ pub enum Only {
 }
 
 /// The wanted state of the cluster.
-#[derive(Clone, Debug, clap::Args)]
+#[derive(Clone, Debug)]
 pub struct Goal {
     /// The peer URL of each wanted member. All other members are removed
-    #[arg(long, value_name = "URLS", value_delimiter = ',', required = true)]
     pub peer_urls: Vec<String>,
     /// Does only one half of the work
-    #[arg(long, value_enum)]
     pub only: Option<Only>,
     /// Also waits until all voters but the last are healthy. A rolling update restarts the last one first
-    #[arg(long)]
     pub before_restart: bool,
 }
 

@@ -9,72 +9,42 @@
 //! Worked example: the first member loses its volume a week after the installation. The command does
 //! nothing, and the member gets the present data from its peers.
 
+use std::ffi::OsString;
 use std::fs;
 use std::io::{self, ErrorKind};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use clap::{ArgAction, ArgGroup};
-use holdfast_archive::name::Timeline;
 use holdfast_host::start;
 use holdfast_recovery::restore::{Order, Source, restore};
 use holdfast_settings::config::{Command, Config};
+use holdfast_settings::go_notation;
 use holdfast_storage::disk::rename_file;
 use holdfast_telemetry::logging;
 
 use super::upload::Inbox;
+use crate::ctl::flags::invalid;
 use crate::etcdutl::Failure;
-use crate::etcdutl::restore::{report, target};
-
-const OF_ARCHIVES: [&str; 4] = ["archive_keys", "to_revision", "to_time", "timeline"];
-
-/// `pod restore`
-#[derive(Debug, clap::Args)]
-#[command(group = ArgGroup::new("source").required(true))]
-pub struct Flags {
-    /// Whether the cluster is being installed. With false, nothing is restored
-    #[arg(long, action = ArgAction::Set, required = true)]
-    installing: bool,
-    /// The URL of the archive
-    #[arg(long, value_name = "URL", group = "source")]
-    from: Option<String>,
-    /// A snapshot file of etcd or Holdfast
-    #[arg(long, value_name = "FILE", group = "source", conflicts_with_all = OF_ARCHIVES)]
-    snapshot: Option<PathBuf>,
-    /// Waits for such a file from `pod upload`
-    #[arg(long, group = "source", conflicts_with_all = OF_ARCHIVES)]
-    upload: bool,
-    /// Raises the revision by this number, and marks all earlier ones as compacted; 0 keeps the revision
-    #[arg(long, value_name = "NUMBER")]
-    bump_revision: Option<u64>,
-    /// The file with the secret key, if the archive is encrypted
-    #[arg(long, value_name = "FILE")]
-    archive_keys: Option<PathBuf>,
-    /// Restores the state right after this revision [default: the newest]
-    #[arg(long, value_name = "REVISION")]
-    to_revision: Option<i64>,
-    /// Restores the state at this time, such as 2026-12-24T08:00:00Z
-    #[arg(long, value_name = "TIME", conflicts_with = "to_revision")]
-    to_time: Option<String>,
-    /// Restores this timeline of the archive [default: the newest one with the wanted moment]
-    #[arg(long, value_name = "NUMBER")]
-    timeline: Option<u32>,
-    /// The flags with which the member starts. Its variables ETCD_* count, too
-    #[arg(last = true, required = true)]
-    member_flags: Vec<String>,
-}
+use crate::etcdutl::line::{Line, with_usage};
+use crate::etcdutl::restore::{OF_ARCHIVES, archive, report};
 
 /// Runs the command, and returns the final message.
-pub fn run(flags: &Flags) -> Result<String, Failure> {
+pub fn run(line: &Line) -> Result<String, Failure> {
+    let (flags, installing) = (&line.flags, line.flags.text("installing"));
+    line.require(&["installing"])?;
+    let is_installing = go_notation::parse_bool(installing)
+        .map_err(|why| with_usage(invalid("installing", installing, why)))?;
+    check_source(line)?;
+    super::end_at_sigterm()?;
     let skipped = |why: &str| Ok(format!("nothing is restored: {why}\n"));
-    if !flags.installing {
+    if !is_installing {
         return skipped("the cluster is already installed");
     }
-    let target = target(flags.to_revision, flags.to_time.as_deref())?;
-    let mut config = member(&flags.member_flags)?;
+    let archive = line.has("from").then(|| archive(line)).transpose()?;
+    let mut config = member(&line.operands)?;
     if config.initial_cluster.first().is_some_and(|first| first.name != config.name) {
         return skipped("this member gets its data from the first one");
     }
-    let inbox = flags.upload.then(Inbox::open).transpose();
+    let inbox = flags.switch("upload").then(Inbox::open).transpose();
     let inbox = inbox.map_err(|error| format!("cannot make a temporary folder: {error}"))?;
     // The log says which peers have not answered.
     let log = logging::install(&config.log)?;
@@ -88,24 +58,37 @@ pub fn run(flags: &Flags) -> Result<String, Failure> {
     config.data_dir.push("restoring");
     config.initial_cluster.truncate(1);
     remove(&config.data_dir).map_err(failed)?;
-    let (keys, timeline) = (flags.archive_keys.as_deref(), flags.timeline.map(Timeline));
     let uploaded = inbox.as_ref().map(|inbox| inbox.receive(&config.name));
-    let from = match (uploaded.as_ref().or(flags.snapshot.as_ref()), &flags.from) {
-        (Some(file), _) => Source::Path(file),
-        (None, Some(url)) => Source::Archive { url, keys, target, timeline },
-        (None, None) => unreachable!("the flags require a source"),
-    };
-    let order =
-        Order { from, config: &config, skip_hash_check: false, bump_revision: flags.bump_revision };
+    let file = uploaded.as_deref().or(flags.path("snapshot"));
+    let from = file.map(Source::Path).or(archive).expect("the flags have a source");
+    let bump_revision = line.has("bump-revision").then(|| flags.count("bump-revision"));
+    let order = Order { from, config: &config, skip_hash_check: false, bump_revision };
     let restored = restore(&order, &mut |_, _| ())?;
     move_member(&config.data_dir, &data_dir).map_err(failed)?;
     Ok(report(&order, &restored))
 }
 
-fn member(args: &[String]) -> Result<Config, Failure> {
+/// Checks that the line has exactly one source, and the member's flags.
+fn check_source(line: &Line) -> Result<(), Failure> {
+    match ["upload", "snapshot"].into_iter().find(|name| line.has(name)) {
+        Some(name) => line.exclude(&OF_ARCHIVES, &format!("--{name}"))?,
+        None => line.require(&["from"])?,
+    }
+    if line.has("upload") {
+        line.exclude(&["snapshot"], "--upload")?;
+    }
+    if line.operands.is_empty() {
+        return Err(with_usage("the member's flags are required after --".to_owned()));
+    }
+    Ok(())
+}
+
+fn member(args: &[OsString]) -> Result<Config, Failure> {
+    let args = args.iter().map(|arg| arg.clone().into_string()).collect::<Result<Vec<_>, _>>();
+    let args = args.map_err(|_| with_usage("a flag of the member is not UTF-8".to_owned()))?;
     let env = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-    let parsed = Config::parse(args, &env.collect::<Vec<_>>());
+    let parsed = Config::parse(&args, &env.collect::<Vec<_>>());
     match parsed.map_err(|error| Failure::of_line(error.message))? {
         Command::Run(config) if config.wal_dir.is_none() => Ok(*config),
         _ => {

@@ -29,8 +29,10 @@ use super::plan::{Goal, Only, Step, url_of};
 use super::root;
 use crate::ctl::client::Client;
 use crate::ctl::command_line::{self, Parsed};
+use crate::ctl::flags::{Flags, invalid};
 use crate::ctl::{Session, complain};
 use crate::etcdutl::Failure;
+use crate::etcdutl::line::{Line, with_usage};
 
 /// The pause between two steps.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -40,19 +42,6 @@ const STATUS: Rpc<Question, Addition> = Rpc::new(method::STATUS.path);
 
 const MIXED: &str =
     "a take-over from etcd is under way: finish it with `etcdctl takeover next` first";
-
-/// `pod scale`
-#[derive(Debug, clap::Args)]
-pub struct Flags {
-    #[command(flatten)]
-    goal: Goal,
-    /// First enables authentication if it is off, and gives root the password in ETCDCTL_PASSWORD
-    #[arg(long)]
-    enable_auth: bool,
-    /// The time limit of the whole command
-    #[arg(long, value_name = "DURATION", default_value = "4m", value_parser = go_notation::parse_duration)]
-    give_up_after: Duration,
-}
 
 struct Run<'a> {
     goal: &'a Goal,
@@ -75,17 +64,29 @@ enum Progress {
 }
 
 /// Runs the command, and returns the final message.
-pub fn run(flags: &Flags) -> Result<String, Failure> {
+pub fn run(line: &Line) -> Result<String, Failure> {
+    line.no_operand()?;
+    line.require(&["peer-urls"])?;
+    let flags = &line.flags;
+    let only = match flags.text("only") {
+        _ if !line.has("only") => None,
+        "add" => Some(Only::Add),
+        "remove" => Some(Only::Remove),
+        other => return Err(with_usage(invalid("only", other, "use add or remove"))),
+    };
+    let peer_urls = flags.list("peer-urls").to_vec();
+    let goal = Goal { peer_urls, only, before_restart: flags.switch("before-restart") };
+    super::end_at_sigterm()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|cause| format!("starting the event loop: {cause}"))?;
-    let result = runtime.block_on(scale(flags));
+    let result = runtime.block_on(scale(flags, goal));
     // Does not wait for the system's resolver, which may still be looking up a name.
     runtime.shutdown_background();
     Ok(result?)
 }
 
-async fn scale(flags: &Flags) -> Result<String, String> {
-    let (hook, mut goal) = (Hook::current(), flags.goal.clone());
+async fn scale(flags: &Flags, mut goal: Goal) -> Result<String, String> {
+    let (hook, limit) = (Hook::current(), flags.span("give-up-after"));
     if matches!(hook, Some(Hook::Prepare | Hook::Gate)) {
         match Release::current()? {
             Release::Absent => return hook::without_cluster(),
@@ -97,13 +98,13 @@ async fn scale(flags: &Flags) -> Result<String, String> {
     }
     let only_waits = matches!(hook, Some(Hook::Gate | Hook::Check));
     let client = client().await.map_err(|exit| exit.sentence().to_owned())?;
-    let password = flags.enable_auth.then(|| root::password(&client)).transpose()?;
+    let password = flags.switch("enable-auth").then(|| root::password(&client)).transpose()?;
     let state = "no member has answered".to_owned();
     let mut run = Run { goal: &goal, only_waits, client, password, seen: BTreeSet::new(), state };
-    timeout(flags.give_up_after, run.finish()).await.unwrap_or_else(|_| {
+    timeout(limit, run.finish()).await.unwrap_or_else(|_| {
         Err(format!(
             "gave up after {}: {}. Check that the members run, and repeat the command",
-            go_notation::duration(flags.give_up_after),
+            go_notation::duration(limit),
             run.state
         ))
     })
