@@ -7,7 +7,7 @@
 //!                      | 02 index (8 bytes big-endian)         switched by that entry
 //! ```
 //!
-//! A cluster that Holdfast has founded has no such row. Leaves out etcd's protocol (`net/takeover`).
+//! A cluster that Holdfast has founded has no such row. Leaves out etcd's protocol (`net/etcd-peer`).
 //!
 //! Laws:
 //!  1. A mixed state stores nothing that a snapshot of etcd would lose: no births (data directory

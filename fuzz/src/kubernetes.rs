@@ -1,6 +1,6 @@
 //! Decodes Kubernetes objects, and checks the output with an independent YAML parser.
 
-use holdfast_kubernetes::{Secrets, decode};
+use holdfast_kubernetes_yaml::{Secrets, decode};
 use saphyr_parser::{Event, Parser};
 use serde_json::json;
 
@@ -32,8 +32,11 @@ fn scalars(yaml: &str) -> Vec<String> {
 
 pub(crate) fn seeds() -> Vec<(&'static str, Vec<u8>)> {
     vec![
-        ("pod", include_bytes!("../../server/kubernetes/tests/fixtures/pod.bin").to_vec()),
-        ("secret", include_bytes!("../../server/kubernetes/tests/fixtures/secret.bin").to_vec()),
+        ("pod", include_bytes!("../../server/kubernetes-yaml/tests/fixtures/pod.bin").to_vec()),
+        (
+            "secret",
+            include_bytes!("../../server/kubernetes-yaml/tests/fixtures/secret.bin").to_vec(),
+        ),
         ("json", br#"{"apiVersion":"v1","data":{"a":"Yg=="},"kind":"Secret"}"#.to_vec()),
         ("text", b" a: 'b' #c\n\n- d\n".to_vec()),
     ]

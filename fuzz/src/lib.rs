@@ -86,7 +86,7 @@ pub fn json(data: &[u8]) {
 
 /// Parses the input as an answer of S3, as an answer of a proxy, and as proxy variables.
 pub fn s3(data: &[u8]) {
-    holdfast_recovery::archive::fuzz_s3(data);
+    holdfast_datadir::archive::fuzz_s3(data);
 }
 
 /// Reads the input as keys and as a chain of certificates, in PEM and in DER.

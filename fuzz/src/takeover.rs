@@ -12,11 +12,6 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use holdfast_border::entry::Flags;
-use holdfast_border::message::{Inbound, to_etcd};
-use holdfast_border::raftpb::{self, ConfChange, Message};
-use holdfast_border::stream::{Kind, Reader};
-use holdfast_border::{entry, members};
 use holdfast_core::entry::command::Command;
 use holdfast_core::entry::{Entry, EntryKind, codec};
 use holdfast_core::id::{ClusterId, MemberId, Position};
@@ -25,6 +20,11 @@ use holdfast_core::machine::{Applied, Machine, takeover};
 use holdfast_core::mvcc::memory_store::MemoryStore;
 use holdfast_core::store::{Cause, Store};
 use holdfast_core::takeover::{Mixed, Release};
+use holdfast_etcd_peer::entry::Flags;
+use holdfast_etcd_peer::message::{Inbound, to_etcd};
+use holdfast_etcd_peer::raftpb::{self, ConfChange, Message};
+use holdfast_etcd_peer::stream::{Kind, Reader};
+use holdfast_etcd_peer::{entry, members};
 use holdfast_etcdfile::{Lease, Member, Plan, RecordKey, State, Writer};
 use holdfast_member::takeover::Imported;
 use holdfast_storage::disk::{Image, MemoryDisk};

@@ -1,6 +1,6 @@
 //! The routes of etcd's JSON gateway: the gRPC method of each HTTP path, and its message types.
 //!
-//! Not handled here: HTTP and the calls (`server/pages/src/http/json_gateway.rs`), and the JSON format
+//! Not handled here: HTTP and the calls (`server/http-api/src/http/json_gateway.rs`), and the JSON format
 //! ([`crate::json`]).
 //!
 //! Worked example: `POST /v3/kv/lease/revoke` and `POST /v3/lease/revoke` both call

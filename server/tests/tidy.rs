@@ -26,21 +26,21 @@ const EDGES: &[(&str, &str)] = &[
     // Tests take certificates, folders and mock servers from the harness in `jepsen`.
     ("net/tls", "core jepsen net storage"),
     // Tests import the databases of recorded logs.
-    ("net/takeover", "core etcdfile jepsen member net storage"),
+    ("net/etcd-peer", "core etcdfile jepsen member net storage"),
     ("net/client", "core net tls"),
     ("net/http", "core"),
-    ("server/faults", "core net"),
-    ("server/kubernetes", ""),
+    ("server/fault-relay", "core net"),
+    ("server/kubernetes-yaml", ""),
     ("server/member", "archive bolt border core etcdfile net storage tls"),
     ("server/settings", "archive core http jepsen member net storage tls"),
     ("server/telemetry", "core member net settings storage tls"),
     // The next three packages do not depend on each other, so they build in parallel.
     (
-        "server/recovery",
+        "server/datadir",
         "archive bolt client core etcdfile http jepsen member net settings storage tls",
     ),
     ("server/takeover", "border client core etcdfile http member net settings storage tls"),
-    ("server/pages", "archive core http kubernetes member net settings storage telemetry tls"),
+    ("server/http-api", "archive core http kubernetes member net settings storage telemetry tls"),
     (
         "server/host",
         "archive border client core http member net pages recovery settings storage takeover telemetry tls",

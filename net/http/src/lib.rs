@@ -1,6 +1,6 @@
 //! The parts of HTTP that the HTTP endpoints, the take-over, the archive and the tools share.
 //!
-//! Leaves out the HTTP endpoints themselves (`holdfast-pages`), and HTTP/2 (`holdfast-net`).
+//! Leaves out the HTTP endpoints themselves (`holdfast-http-api`), and HTTP/2 (`holdfast-net`).
 
 pub mod access;
 pub mod activity;

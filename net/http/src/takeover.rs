@@ -1,6 +1,6 @@
 //! What a member's HTTP endpoints need from etcd's peer protocol. Both are served at the peer URLs.
 //!
-//! `holdfast-takeover` implements these traits, and `holdfast-pages` calls them. So neither crate waits
+//! `holdfast-takeover` implements these traits, and `holdfast-http-api` calls them. So neither crate waits
 //! for the other in a build.
 
 use std::rc::Rc;

@@ -24,7 +24,7 @@ const card = (name) => page.getByRole("region", { name, exact: true });
 const sees = (text, within = page) => within.getByText(text).first().waitFor();
 const press = (name, within = page) => within.getByRole("button", { name, exact: true }).first().click();
 const texts = (selector) => page.locator(selector).allTextContents();
-const fixture = (name) => readFileSync(new URL(`../../kubernetes/tests/fixtures/${name}.bin`, import.meta.url));
+const fixture = (name) => readFileSync(new URL(`../../kubernetes-yaml/tests/fixtures/${name}.bin`, import.meta.url));
 
 async function open(name, query = {}) {
   await page.goto("about:blank");
@@ -124,7 +124,7 @@ test("values have their formats, and two versions have a difference", async () =
 });
 
 test("the values of a Secret reach the browser only on request", async () => {
-  const yaml = readFileSync(new URL("../../kubernetes/tests/fixtures/secret.yaml", import.meta.url), "utf8");
+  const yaml = readFileSync(new URL("../../kubernetes-yaml/tests/fixtures/secret.yaml", import.meta.url), "utf8");
   const [, secret] = /^ {2}password: (\S+)/m.exec(yaml);
   await put("/registry/secrets/default/db", fixture("secret"));
   const answer = page.waitForResponse("**/api/value");

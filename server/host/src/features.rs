@@ -36,9 +36,9 @@ pub fn missing(feature: &str) -> String {
 
 #[cfg(feature = "archive")]
 pub mod archive {
-    pub use holdfast_recovery::archive::{check_settings, open, probe, survey};
-    pub use holdfast_recovery::restore::archived::catalog;
-    pub use holdfast_recovery::restore::repair::refill_log;
+    pub use holdfast_datadir::archive::{check_settings, open, probe, survey};
+    pub use holdfast_datadir::restore::archived::catalog;
+    pub use holdfast_datadir::restore::repair::refill_log;
 }
 
 #[cfg(not(feature = "archive"))]

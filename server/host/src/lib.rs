@@ -1,8 +1,8 @@
 //! Starts and stops a member on a real machine.
 //!
 //! [`start`] takes the settings of `holdfast-settings`, opens the data directory with
-//! `holdfast-recovery`, and runs a member of `holdfast-member` on real disks and sockets. It connects
-//! `holdfast-pages`, `holdfast-takeover` and `holdfast-telemetry` to that member.
+//! `holdfast-datadir`, and runs a member of `holdfast-member` on real disks and sockets. It connects
+//! `holdfast-http-api`, `holdfast-takeover` and `holdfast-telemetry` to that member.
 
 pub mod discovery;
 pub mod edge_threads;

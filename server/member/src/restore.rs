@@ -3,7 +3,7 @@
 //! A snapshot is a database file of etcd 3.4 to 3.7 or of Holdfast ([`database`]), or a file in the
 //! format dump 1. An archive can restore the state at any moment ([`replay`]).
 //!
-//! Leaves out the files and folders of a real machine. The module `restore` of `holdfast-recovery` opens
+//! Leaves out the files and folders of a real machine. The module `restore` of `holdfast-datadir` opens
 //! the source and makes the data directory.
 
 pub mod applier;

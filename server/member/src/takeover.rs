@@ -1,7 +1,7 @@
 //! A member's part in the take-over of a running etcd cluster: snapshots in both directions, and the
 //! interface of the links to etcd.
 //!
-//! Leaves out etcd's messages (`net/takeover`), and when a snapshot is due (`driver/takeover.rs`).
+//! Leaves out etcd's messages (`net/etcd-peer`), and when a snapshot is due (`driver/takeover.rs`).
 
 mod etcd_links;
 mod imported;
@@ -9,7 +9,7 @@ mod shipment;
 
 use std::sync::{Arc, Mutex};
 
-use holdfast_border::report::Report;
+use holdfast_etcd_peer::report::Report;
 
 pub use crate::driver::takeover::Shipment;
 pub use etcd_links::EtcdLinks;

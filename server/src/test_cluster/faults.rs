@@ -8,8 +8,8 @@ use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use holdfast_core::support::rng::Rng;
-use holdfast_faults::relay::Relay;
-use holdfast_faults::schedule::{Kind, Planned, schedule, stream_breaks};
+use holdfast_fault_relay::relay::Relay;
+use holdfast_fault_relay::schedule::{Kind, Planned, schedule, stream_breaks};
 use holdfast_server::{Cluster, Error};
 use tokio::time::{sleep, timeout};
 

@@ -12,8 +12,6 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use holdfast_border::invalid;
-use holdfast_border::message::to_etcd;
 use holdfast_core::api::membership::MemberChange;
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::request::Op;
@@ -23,6 +21,8 @@ use holdfast_core::message::{
     ChangeRefused, LeaseAnswer, LeaseAsk, LeaseOutcome, Message, RaftKind, RaftMessage,
 };
 use holdfast_core::store::Cause;
+use holdfast_etcd_peer::invalid;
+use holdfast_etcd_peer::message::to_etcd;
 use holdfast_http::client::whole;
 use holdfast_member::driver::DriverInput;
 use holdfast_net::proto::etcdserverpb as pb;

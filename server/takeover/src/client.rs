@@ -9,11 +9,11 @@ use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_border::invalid;
-use holdfast_border::raftpb::MESSAGE_BYTES_MAX;
 use holdfast_core::id::MemberId;
 use holdfast_core::store::{Cause, FaultKind};
 use holdfast_core::takeover::Release;
+use holdfast_etcd_peer::invalid;
+use holdfast_etcd_peer::raftpb::MESSAGE_BYTES_MAX;
 use holdfast_http::client::{self as http1, Outgoing, collect, whole};
 use holdfast_net::runtime::address::{address_of, place_of};
 use holdfast_net::runtime::socket::file_of;

@@ -26,11 +26,11 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
-use holdfast_border::report::Report;
 use holdfast_core::api::response::Member;
 use holdfast_core::id::Revision;
 use holdfast_core::machine;
 use holdfast_core::store::{Cause, FaultKind};
+use holdfast_etcd_peer::report::Report;
 use holdfast_storage::disk::sync_name;
 use holdfast_storage::snapshot::Snapshot;
 use tokio::time::{Instant, sleep};

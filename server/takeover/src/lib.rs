@@ -5,7 +5,7 @@
 //! messages with an etcd. `visit.rs` answers the requests of etcds, and `calls.rs` makes this member's.
 //! `snapshots.rs` sends and receives databases. `compare.rs` compares the data with etcd's.
 //!
-//! Leaves out the translation of the messages (`net/takeover`).
+//! Leaves out the translation of the messages (`net/etcd-peer`).
 //!
 //! Laws:
 //!  1. No task runs here unless the cluster is mixed.
@@ -35,10 +35,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
-use holdfast_border::entry::Flags;
-use holdfast_border::message::Inbound;
-use holdfast_border::raftpb;
-use holdfast_border::steps::Program;
 use holdfast_core::api::membership::Membership;
 use holdfast_core::api::query::{Answered, Query};
 use holdfast_core::api::rejection::Rejection;
@@ -51,6 +47,10 @@ use holdfast_core::mvcc::hash::KvHash;
 use holdfast_core::node::input::Input;
 use holdfast_core::store::Cause;
 use holdfast_core::takeover::{Mixed, Release};
+use holdfast_etcd_peer::entry::Flags;
+use holdfast_etcd_peer::message::Inbound;
+use holdfast_etcd_peer::raftpb;
+use holdfast_etcd_peer::steps::Program;
 use holdfast_http::client::whole;
 use holdfast_http::takeover::{EtcdProtocol, EtcdVisit};
 use holdfast_member::auth::Credential;

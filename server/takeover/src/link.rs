@@ -19,14 +19,14 @@ use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-use holdfast_border::message::hello_of_etcd;
-use holdfast_border::raftpb::{APPEND, Message};
-use holdfast_border::steps::Program;
-use holdfast_border::stream::{Kind, Reader};
 use holdfast_core::api::membership::PeerRefusal;
 use holdfast_core::id::MemberId;
 use holdfast_core::store::Cause;
 use holdfast_core::takeover::Release;
+use holdfast_etcd_peer::message::hello_of_etcd;
+use holdfast_etcd_peer::raftpb::{APPEND, Message};
+use holdfast_etcd_peer::steps::Program;
+use holdfast_etcd_peer::stream::{Kind, Reader};
 use holdfast_http::client::whole;
 use holdfast_member::driver::DriverInput;
 use holdfast_member::peers::log_activity;

@@ -7,8 +7,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use holdfast_border::raftpb::Message;
-use holdfast_border::stream::Kind;
+use holdfast_etcd_peer::raftpb::Message;
+use holdfast_etcd_peer::stream::Kind;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 

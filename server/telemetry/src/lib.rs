@@ -1,7 +1,7 @@
 //! What a member reports about itself: the lines of its log, [`metrics`], [`traces`], and the
 //! recent load that the [`monitor`] keeps.
 //!
-//! Leaves out the HTTP endpoints (`holdfast-pages`), and the start, which connects these parts to a
+//! Leaves out the HTTP endpoints (`holdfast-http-api`), and the start, which connects these parts to a
 //! member (`holdfast-host`).
 
 pub mod edge_reports;

@@ -2,10 +2,10 @@
 
 use crate::world::{Cluster, ctl};
 
-const POD: &[u8] = include_bytes!("../../kubernetes/tests/fixtures/pod.bin");
-const POD_YAML: &str = include_str!("../../kubernetes/tests/fixtures/pod.yaml");
-const SECRET: &[u8] = include_bytes!("../../kubernetes/tests/fixtures/secret.bin");
-const SECRET_YAML: &str = include_str!("../../kubernetes/tests/fixtures/secret.yaml");
+const POD: &[u8] = include_bytes!("../../kubernetes-yaml/tests/fixtures/pod.bin");
+const POD_YAML: &str = include_str!("../../kubernetes-yaml/tests/fixtures/pod.yaml");
+const SECRET: &[u8] = include_bytes!("../../kubernetes-yaml/tests/fixtures/secret.bin");
+const SECRET_YAML: &str = include_str!("../../kubernetes-yaml/tests/fixtures/secret.yaml");
 
 #[test]
 fn get_decodes_objects_and_shows_secrets_only_on_request() {

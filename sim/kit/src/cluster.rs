@@ -5,7 +5,7 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-use holdfast_faults::schedule::Kind;
+use holdfast_fault_relay::schedule::Kind;
 use holdfast_server::Client;
 use tokio::task::{JoinHandle, spawn_local};
 use tonic::transport::{Channel, Endpoint};

@@ -12,8 +12,8 @@ pub mod completion;
 mod help;
 mod table;
 
-use holdfast_border::steps::Program;
 use holdfast_client::exit::Exit;
+use holdfast_etcd_peer::steps::Program;
 use holdfast_net::proto::etcdserverpb::downgrade_request::DowngradeAction;
 use holdfast_settings::config::nearest;
 

@@ -1,6 +1,6 @@
 //! The command `console`: serves the web console on loopback, and forwards its requests to a member.
 //!
-//! `server/pages/src/http/console/local.rs` decides which requests are answered.
+//! `server/http-api/src/http/console/local.rs` decides which requests are answered.
 //!
 //! Law: the address is printed only after a member has answered, so that wrong endpoints,
 //! certificates and passwords end the command.
@@ -17,8 +17,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_client::exit::Exit;
-use holdfast_pages::http::HEAD_BYTES_MAX;
-use holdfast_pages::http::console::local;
+use holdfast_http_api::http::HEAD_BYTES_MAX;
+use holdfast_http_api::http::console::local;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};

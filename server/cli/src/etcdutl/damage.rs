@@ -2,7 +2,7 @@
 
 use std::io::{self, BufWriter, Write};
 
-use holdfast_recovery::restore::{self, Accepted, Verdict};
+use holdfast_datadir::restore::{self, Accepted, Verdict};
 
 use super::Failure;
 use super::line::Line;

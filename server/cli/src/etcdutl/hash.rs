@@ -1,7 +1,7 @@
 //! The command `hashkv`: the hash that `etcdctl endpoint hashkv` shows for a running member.
 
+use holdfast_datadir::restore::open_snapshot;
 use holdfast_etcdfile::{Database, Error};
-use holdfast_recovery::restore::open_snapshot;
 
 use super::Failure;
 use super::line::Line;

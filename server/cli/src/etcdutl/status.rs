@@ -7,10 +7,10 @@
 
 use std::fs::File;
 
+use holdfast_datadir::restore::open_snapshot;
 use holdfast_etcdfile::{Database, State, check_sum};
 use holdfast_member::restore::failed_check;
 use holdfast_net::wire::STORAGE_VERSION;
-use holdfast_recovery::restore::open_snapshot;
 use holdfast_settings::go_notation;
 
 use super::Failure;

@@ -1,7 +1,7 @@
 //! The commands `defrag` and `migrate`, which change nothing. Holdfast's files need neither, but
 //! scripts for etcd call them on stopped members.
 
-use holdfast_recovery::datadir::check_has_member;
+use holdfast_datadir::datadir::check_has_member;
 use holdfast_settings::log_options::Format;
 use holdfast_telemetry::logging::report_step;
 

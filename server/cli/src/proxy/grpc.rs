@@ -40,6 +40,7 @@ use std::time::Duration;
 use holdfast_core::store::Fault;
 use holdfast_host::start::supervisor::Signals;
 use holdfast_host::start::{connections_max, tell_service_manager};
+use holdfast_http_api::http::member_pages::{accept_within, bind};
 use holdfast_member::config::STREAM_BYTES_MAX;
 use holdfast_member::reception::{
     Accepted, ClientPort, ConnectionAcceptor, ConnectionLimit, Readiness, Spread,
@@ -48,7 +49,6 @@ use holdfast_net::grpc::{GrpcOptions, Streams};
 use holdfast_net::runtime::socket::{Listener, Socket};
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
 use holdfast_net::runtime::{Runtime, RuntimeTimer};
-use holdfast_pages::http::member_pages::{accept_within, bind};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_local;
 use tokio::time::sleep;

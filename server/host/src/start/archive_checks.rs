@@ -15,8 +15,8 @@
 use holdfast_archive::catalog::Catalog;
 use holdfast_core::id::ClusterId;
 use holdfast_core::store::{Fault, FaultKind};
+use holdfast_datadir::archive_folder::restore_command;
 use holdfast_net::runtime::Runtime;
-use holdfast_recovery::archive_folder::restore_command;
 use holdfast_settings::config::{ArchiveFlags, Config, ids};
 
 use super::connection::PeerNetwork;

@@ -9,12 +9,12 @@ use holdfast_core::api::status::Status;
 use holdfast_core::id::Revision;
 use holdfast_core::node::fact::Fact;
 use holdfast_core::time::Instant;
+use holdfast_http_api::http::client_ports::log_serving;
 use holdfast_member::config::MemberConfig;
 use holdfast_member::driver::Driver;
 use holdfast_member::identity::Hex;
 use holdfast_member::telemetry::observer::{Observer, TurnTimes};
 use holdfast_member::telemetry::slow_log::SlowDriver;
-use holdfast_pages::http::client_ports::log_serving;
 use holdfast_telemetry::metrics::Metrics;
 use tracing::warn;
 

@@ -8,6 +8,12 @@ use std::time::Duration;
 
 use holdfast_core::id::ClusterId;
 use holdfast_core::store::{Fault, FaultKind};
+#[cfg(feature = "archive")]
+use holdfast_datadir::restore::archived_values::ArchivedValues;
+use holdfast_http_api::http::client_ports::ClientHttp;
+use holdfast_http_api::http::console::{ArchiveTimes, Console, Overview};
+use holdfast_http_api::http::member_pages::{MemberHttpHandler, MemberProbe, accept_within, bind};
+use holdfast_http_api::http::peer_pages::PeerPort;
 use holdfast_member::archive::ArchiveConfig;
 use holdfast_member::config::MemberConfig;
 use holdfast_member::edge::HelperThreads;
@@ -15,12 +21,6 @@ use holdfast_member::member::{Disks, on_tokio};
 use holdfast_member::telemetry::observer::Observer;
 use holdfast_net::runtime::address::{address_of, is_secure};
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
-use holdfast_pages::http::client_ports::ClientHttp;
-use holdfast_pages::http::console::{ArchiveTimes, Console, Overview};
-use holdfast_pages::http::member_pages::{MemberHttpHandler, MemberProbe, accept_within, bind};
-use holdfast_pages::http::peer_pages::PeerPort;
-#[cfg(feature = "archive")]
-use holdfast_recovery::restore::archived_values::ArchivedValues;
 use holdfast_settings::config::{ArchiveFlags, Config, HttpFlags};
 use holdfast_settings::disk_backend::DiskBackend;
 use holdfast_storage::disk::{FileDisk, OpenFolder};

@@ -1,6 +1,6 @@
 //! Imports a database of etcd into Holdfast's store.
 //!
-//! Leaves out entries of the log that the database lacks (`restore::log` of `holdfast-recovery`).
+//! Leaves out entries of the log that the database lacks (`restore::log` of `holdfast-datadir`).
 //!
 //! Law: memory does not grow with the size of the values.
 //!

@@ -4,7 +4,6 @@
 //! answer, which is encoded and sent as the call's last message.
 
 use bytes::Bytes;
-use holdfast_border::report::{Addition, OwnVersion, Question, Report, VersionQuestion, Withheld};
 use holdfast_core::api::query::{Answered, Query, Write};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::status::Role;
@@ -12,6 +11,9 @@ use holdfast_core::api::withdrawal::Withdrawal;
 use holdfast_core::machine::guard::Act;
 use holdfast_core::support::answer_memory::ALLOWANCE_BYTES;
 use holdfast_core::takeover::Mixed;
+use holdfast_etcd_peer::report::{
+    Addition, OwnVersion, Question, Report, VersionQuestion, Withheld,
+};
 use holdfast_net::call::{Method, StreamId};
 use holdfast_net::payload::{Part, Payload};
 use holdfast_net::wire;

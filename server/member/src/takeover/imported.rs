@@ -13,7 +13,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_border::raftpb;
 use holdfast_core::api::auth::Role;
 use holdfast_core::api::response::{Alarm, AlarmKind, Member};
 use holdfast_core::id::{MemberId, Position, Term};
@@ -21,6 +20,7 @@ use holdfast_core::machine::takeover::MixedParts;
 use holdfast_core::message::{SnapshotMeta, Transfer};
 use holdfast_core::store::{Batch, Cause, FaultKind, Store, View};
 use holdfast_core::takeover::{self, Mixed, Release};
+use holdfast_etcd_peer::raftpb;
 use holdfast_etcdfile::{Database, ReadAt, State};
 use holdfast_storage::disk::{Disk, FileName};
 use holdfast_storage::engine::Import;

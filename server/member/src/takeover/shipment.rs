@@ -2,12 +2,12 @@
 //!
 //! Law: the snapshot has the published state, which may be later than the one that Raft has asked for.
 
-use holdfast_border::{members, raftpb};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::id::{MemberId, Position};
 use holdfast_core::machine;
 use holdfast_core::store::View;
 use holdfast_core::takeover::{self, Mixed, Release};
+use holdfast_etcd_peer::{members, raftpb};
 use holdfast_etcdfile::{Downgrade, State};
 
 use super::Shipment;

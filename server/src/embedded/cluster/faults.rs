@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_faults::relay::Relay;
+use holdfast_fault_relay::relay::Relay;
 use holdfast_host::start::control::Stop;
 use tokio::time::sleep;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use holdfast_client::options::PINGS;
 use holdfast_core::store::Fault;
-use holdfast_faults::relay::{Path, Relay};
+use holdfast_fault_relay::relay::{Path, Relay};
 use holdfast_host::start::supervisor;
 use holdfast_net::runtime::tokio_runtime::bind;
 use tokio::io::{DuplexStream, duplex};

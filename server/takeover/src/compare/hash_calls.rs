@@ -10,11 +10,11 @@
 
 use std::time::Duration;
 
-use holdfast_border::invalid;
 use holdfast_core::id::Revision;
 use holdfast_core::message::HashOutcome;
 use holdfast_core::mvcc::hash::KvHash;
 use holdfast_core::store::Cause;
+use holdfast_etcd_peer::invalid;
 use holdfast_http::client::whole;
 use http::Method;
 use serde_json::{Value, json};

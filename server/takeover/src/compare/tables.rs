@@ -13,12 +13,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_border::members;
 use holdfast_client::method as pb;
 use holdfast_core::api::auth::{Permission, PermissionType, ROOT, Role};
 use holdfast_core::api::response::Member;
 use holdfast_core::store::{Cause, FaultKind, View};
 use holdfast_core::{machine, takeover};
+use holdfast_etcd_peer::members;
 use holdfast_member::backup::state;
 use holdfast_member::restore::database::permissions_of;
 use holdfast_storage::snapshot::Snapshot;

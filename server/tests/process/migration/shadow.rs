@@ -7,7 +7,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use holdfast_border::raftpb::NORMAL;
+use holdfast_etcd_peer::raftpb::NORMAL;
 use serde_json::json;
 
 use crate::http::web::{Response, send};

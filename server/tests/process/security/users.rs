@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use holdfast_border::report::{Addition, Question};
 use holdfast_client::client::Queue;
+use holdfast_etcd_peer::report::{Addition, Question};
 use holdfast_net::proto::stub::Raw;
 use pb::watch_request::RequestUnion;
 use pb::{AuthClient, KvClient, LeaseClient, MaintenanceClient, WatchClient};

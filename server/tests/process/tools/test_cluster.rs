@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
-use holdfast_faults::schedule::{Kind, schedule};
+use holdfast_fault_relay::schedule::{Kind, schedule};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 

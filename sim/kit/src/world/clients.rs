@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use holdfast_client::local::LocalMember;
 use holdfast_client::options::PINGS;
-use holdfast_faults::relay::Path;
+use holdfast_fault_relay::relay::Path;
 use holdfast_server::Client;
 use holdfast_sim_host::{CLIENT_PORT, address};
 use hyper_util::rt::TokioIo;

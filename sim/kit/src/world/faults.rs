@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast_faults::schedule::Kind;
+use holdfast_fault_relay::schedule::Kind;
 use tokio::time::sleep;
 
 use super::members::{self, Host};

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use holdfast_core::support::rng::Rng;
-use holdfast_faults::schedule::{Kind, schedule_with, stream_breaks};
+use holdfast_fault_relay::schedule::{Kind, schedule_with, stream_breaks};
 use tokio::sync::RwLock;
 use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};

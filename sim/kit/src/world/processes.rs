@@ -11,7 +11,7 @@ use std::future::{pending, poll_fn};
 use std::pin::pin;
 use std::time::Duration;
 
-use holdfast_faults::relay::Relay;
+use holdfast_fault_relay::relay::Relay;
 use tokio::sync::Notify;
 use tokio::task::{AbortHandle, JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep_until};

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use holdfast_border::raftpb::Entry;
 use holdfast_core::api::auth::{AuthOp, AuthQuery, AuthReply, Secret};
 use holdfast_core::api::membership::MemberChange;
 use holdfast_core::api::query::{Answer, AnswerBody, Header, Query, Write};
@@ -20,6 +19,7 @@ use holdfast_core::id::{Index, LeaseId, MemberId, RequestId, Revision, Term};
 use holdfast_core::message::{LeaseAnswer, LeaseAsk, LeaseOutcome};
 use holdfast_core::node::fact::Fact;
 use holdfast_core::time::Instant;
+use holdfast_etcd_peer::raftpb::Entry;
 use holdfast_member::auth::Credential;
 use holdfast_member::auth::vault::{Done, InlineVault, Vault, Work};
 use serde_json::json;

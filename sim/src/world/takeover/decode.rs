@@ -7,7 +7,6 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use holdfast_border::raftpb::Entry;
 use holdfast_core::api::alarm::AlarmOp;
 use holdfast_core::api::auth::{AuthOp, Permission, PermissionType, Secret};
 use holdfast_core::api::membership::{MemberChange, Version};
@@ -17,6 +16,7 @@ use holdfast_core::api::request::{
 };
 use holdfast_core::api::response::AlarmKind;
 use holdfast_core::id::{LeaseId, MemberId, Revision};
+use holdfast_etcd_peer::raftpb::Entry;
 
 use crate::clients::wire::protobuf::{Value, fields};
 

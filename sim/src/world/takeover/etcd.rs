@@ -10,14 +10,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use holdfast_border::entry::{self, Flags};
-use holdfast_border::raftpb;
 use holdfast_core::api::request::Op;
 use holdfast_core::api::status::{Role, Status};
 use holdfast_core::entry::Entry;
 use holdfast_core::id::{Index, MemberId, Term};
 use holdfast_core::node::fact::Fact;
 use holdfast_core::time::Instant;
+use holdfast_etcd_peer::entry::{self, Flags};
+use holdfast_etcd_peer::raftpb;
 use holdfast_etcdfile::State;
 use holdfast_member::backup::state;
 

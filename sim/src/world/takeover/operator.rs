@@ -10,8 +10,6 @@
 
 use std::time::Duration;
 
-use holdfast_border::report::{Report, SWITCH_TARGET};
-use holdfast_border::steps::{Condition, Program, Seen, Step, Survey};
 use holdfast_core::api::alarm::AlarmOp;
 use holdfast_core::api::membership::MemberChange;
 use holdfast_core::api::query::{Downgrade, Query, Write};
@@ -19,6 +17,8 @@ use holdfast_core::api::response::{Alarm, AlarmKind, Member};
 use holdfast_core::api::status::Role;
 use holdfast_core::id::MemberId;
 use holdfast_core::support::rng::Rng;
+use holdfast_etcd_peer::report::{Report, SWITCH_TARGET};
+use holdfast_etcd_peer::steps::{Condition, Program, Seen, Step, Survey};
 use holdfast_member::auth::Credential;
 use holdfast_member::edge::{Arrival, CallQuery};
 

@@ -8,10 +8,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use holdfast_border::raftpb::{ConfState, Entry, Message};
 use holdfast_core::api::status::Role;
 use holdfast_core::id::{Index, Position, Term};
 use holdfast_core::support::rng::Rng;
+use holdfast_etcd_peer::raftpb::{ConfState, Entry, Message};
 
 use super::Verdict;
 use crate::laws::Terms;

@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use holdfast_border::raftpb::{self, Entry};
 use holdfast_core::api::auth::{AuthOp, Secret};
 use holdfast_core::api::request::Op;
 use holdfast_core::id::Index;
 use holdfast_core::limits::Limits;
+use holdfast_etcd_peer::raftpb::{self, Entry};
 use holdfast_etcdfile::{self as file, Database, Plan, RecordKey, State, WriteError};
 
 use super::{Verdict, decode};

@@ -5,7 +5,7 @@
 //! Worked example: `endpoint` has the shared flag `--cluster` and three commands; `status` has no
 //! flag of its own.
 
-use holdfast_border::steps::Program;
+use holdfast_etcd_peer::steps::Program;
 use holdfast_net::proto::etcdserverpb::downgrade_request::DowngradeAction;
 
 use super::{Action, Command, NAME, group, leaf};

@@ -8,10 +8,10 @@
 //! Worked example: one of three members is down. `endpoint health` prints two lines to the standard
 //! output, one to the standard error, and `Error: unhealthy cluster`, and its exit code is 1.
 
-use holdfast_border::report::{OwnVersion, VersionQuestion};
 use holdfast_client::client::{Failure, error_text};
 use holdfast_client::exit::Exit;
 use holdfast_client::method;
+use holdfast_etcd_peer::report::{OwnVersion, VersionQuestion};
 use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_net::proto::stub::Rpc;
 use holdfast_settings::go_notation;

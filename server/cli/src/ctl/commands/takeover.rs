@@ -1,6 +1,6 @@
 //! The commands `takeover status`, `takeover next` and `takeover back`.
 //!
-//! `net/takeover/src/steps.rs` decides which step is next.
+//! `net/etcd-peer/src/steps.rs` decides which step is next.
 //!
 //! Laws:
 //!  1. A run does at most one step. Before each attempt, a new survey (query of all members'
@@ -16,13 +16,13 @@ mod words;
 
 use std::time::Duration;
 
-use holdfast_border::report::SWITCH_TARGET;
-use holdfast_border::steps::{Program, Seen, Step};
 use holdfast_client::client::{Failure, text};
 use holdfast_client::exit::Exit;
 use holdfast_client::method as pb;
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::id::MemberId;
+use holdfast_etcd_peer::report::SWITCH_TARGET;
+use holdfast_etcd_peer::steps::{Program, Seen, Step};
 use holdfast_settings::config::MemberUrl;
 use tokio::time::{Instant, sleep};
 use tonic::Code;

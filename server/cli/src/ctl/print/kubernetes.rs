@@ -3,7 +3,7 @@
 //! Only `--write-out=simple` decodes. Programs read the other formats, and expect the stored bytes.
 
 use holdfast_client::exit::Exit;
-use holdfast_kubernetes::Secrets;
+use holdfast_kubernetes_yaml::Secrets;
 use holdfast_net::proto::mvccpb::KeyValue;
 
 use super::{Format, Printer};
@@ -37,7 +37,7 @@ impl Decoding {
     pub(crate) fn apply(self, pairs: &mut [KeyValue]) {
         let mut has_hidden_values = false;
         for (at, pair) in pairs.iter_mut().enumerate() {
-            let Some(object) = holdfast_kubernetes::decode(&pair.value, self.secrets) else {
+            let Some(object) = holdfast_kubernetes_yaml::decode(&pair.value, self.secrets) else {
                 continue;
             };
             has_hidden_values |= object.has_hidden_values;

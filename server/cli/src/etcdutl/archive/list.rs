@@ -4,8 +4,8 @@
 
 use holdfast_archive::inventory::{Stretch, Target};
 use holdfast_archive::name::Timeline;
-use holdfast_recovery::archive::keys::OTHER_KEYS;
-use holdfast_recovery::restore::archived::Archived;
+use holdfast_datadir::archive::keys::OTHER_KEYS;
+use holdfast_datadir::restore::archived::Archived;
 use holdfast_settings::go_notation;
 use serde_json::{Value, json};
 

@@ -14,8 +14,8 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
+use holdfast_datadir::restore::{Order, Source, restore};
 use holdfast_host::start;
-use holdfast_recovery::restore::{Order, Source, restore};
 use holdfast_settings::config::{Command, Config};
 use holdfast_settings::go_notation;
 use holdfast_storage::disk::rename_file;

@@ -12,11 +12,11 @@ use std::collections::BTreeSet;
 use std::os::unix::ffi::OsStringExt;
 use std::time::Duration;
 
-use holdfast_border::report::{Addition, Question};
 use holdfast_client::client::{Failure as CallFailure, error_text};
 use holdfast_client::exit::Exit;
 use holdfast_client::method;
 use holdfast_core::api::rejection::Rejection;
+use holdfast_etcd_peer::report::{Addition, Question};
 use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_net::proto::stub::Rpc;
 use holdfast_settings::go_notation;

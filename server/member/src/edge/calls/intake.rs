@@ -6,7 +6,6 @@
 //! Worked example: a put is identified and becomes a request. A linearizable range is gathered for
 //! the next read index. A serializable range is read at once.
 
-use holdfast_border::report::SWITCH_TARGET;
 use holdfast_core::api::auth::AuthQuery;
 use holdfast_core::api::query::{AnswerBody, Downgrade, Header, Query, Write};
 use holdfast_core::api::rejection::Rejection;
@@ -17,6 +16,7 @@ use holdfast_core::machine::guard::Act;
 use holdfast_core::takeover::{Mixed, Rules};
 use holdfast_core::time::Instant;
 use holdfast_core::watch::{WatchRequest, WatchStreamId};
+use holdfast_etcd_peer::report::SWITCH_TARGET;
 use holdfast_net::call::StreamId;
 
 use super::Calls;

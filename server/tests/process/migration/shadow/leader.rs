@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use holdfast_border::raftpb::{self, ConfChange, Entry, Message};
-use holdfast_border::stream::Kind;
+use holdfast_etcd_peer::raftpb::{self, ConfChange, Entry, Message};
+use holdfast_etcd_peer::stream::Kind;
 use prost::Message as _;
 use serde_json::{Value, json};
 

@@ -10,14 +10,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use holdfast_border::report::{Question, Report};
-use holdfast_border::steps::{Condition, Program, Seen, Step, Survey};
 use holdfast_client::client::{DEADLINE, Failure};
 use holdfast_client::exit::Exit;
 use holdfast_client::method as pb;
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::id::MemberId;
 use holdfast_core::takeover::Release;
+use holdfast_etcd_peer::report::{Question, Report};
+use holdfast_etcd_peer::steps::{Condition, Program, Seen, Step, Survey};
 use holdfast_net::proto::stub::Rpc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};

@@ -6,8 +6,8 @@
 
 use std::net::SocketAddr;
 
-use holdfast_border::steps::{Condition, Program, Seen, Step};
 use holdfast_core::id::MemberId;
+use holdfast_etcd_peer::steps::{Condition, Program, Seen, Step};
 use serde_json::json;
 
 use super::Newcomer;
