@@ -165,9 +165,8 @@ impl Options {
         let switches =
             switches.iter().filter(|(_, is_on)| *is_on).map(|(is, _)| format!(" --{is}"));
         let flags = String::from_iter(flags.chain(switches));
-        let more =
-            String::from_iter(self.flags.iter().map(|it| format!(" {}", quoted(it.clone()))));
-        let more = if more.is_empty() { more } else { format!(" --{more}") };
+        let more = shlex::try_join(self.flags.iter().map(String::as_str)).unwrap_or_default();
+        let more = if more.is_empty() { more } else { format!(" -- {more}") };
         format!("cargo run -p holdfast-jepsen -- faults{flags} --seed {seed} --rounds 1{more}")
     }
 }

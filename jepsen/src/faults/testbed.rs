@@ -292,12 +292,7 @@ impl<'a> Testbed<'a> {
             ("--auto-replace", plan.has_auto_replace.then(|| "true".to_owned())),
             ("--scrub-interval", has_damage.then(|| "1s".to_owned())),
         ];
-        // A flag that the user gives is left out, because its two names must not disagree.
-        let is_given = |flag: &str| {
-            let name = flag.trim_start_matches("--").trim_start_matches("experimental-");
-            plan.flags.iter().any(|given| given.contains(name))
-        };
-        let known = flags.into_iter().filter(|(flag, _)| program.knows(flag) && !is_given(flag));
+        let known = flags.into_iter().filter(|(flag, _)| program.knows(flag));
         known.filter_map(|(flag, value)| Some(format!("{flag}={}", value?))).collect()
     }
 

@@ -179,17 +179,13 @@ impl Secure {
         let flag = |name: &str| format!("--{side}{name}");
         let trust = match (trusts_all, cacert.as_str()) {
             (true, _) => Trust::All,
-            (false, "") => Trust::These(Trusted::by_the_system().map_err(|why| why.text)?),
-            (false, path) => Trust::File(
-                TrustedFile::open(Path::new(path), &flag("cacert")).map_err(|why| why.text)?,
-            ),
+            (false, "") => Trust::These(Trusted::by_the_system()?),
+            (false, path) => Trust::File(TrustedFile::open(Path::new(path), &flag("cacert"))?),
         };
         let files = KeyFiles { certificate: cert.into(), key: key.into() };
         let shown = match (cert.is_empty(), key.is_empty()) {
             (true, true) => None,
-            (false, false) => {
-                Some(Identity::read(&files, &flag("cert"), &flag("key")).map_err(|why| why.text)?)
-            }
+            (false, false) => Some(Identity::read(&files, &flag("cert"), &flag("key"))?),
             _ => {
                 let key = if key.is_empty() {
                     "".into()
@@ -301,7 +297,7 @@ struct ReloadedCertificate {
 
 impl ReloadedCertificate {
     fn read(&self) -> Result<CertifiedKey, String> {
-        let shown = Identity::read(&self.files, "--cert", "--key").map_err(|why| why.text)?;
+        let shown = Identity::read(&self.files, "--cert", "--key")?;
         let shown = certified(&shown, &Protocol::default().provider());
         let place = self.files.certificate.display();
         let shown = shown.map_err(|error| format!("--cert {place}: cannot be used: {error}"))?;

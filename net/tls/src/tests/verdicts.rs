@@ -296,7 +296,7 @@ fn serve(member: &Credentials, client: ClientConnection) -> Result<(), String> {
 /// Holdfast checks a server.
 fn call(chain: &Chain, host: &str, version: Version) -> Result<(), String> {
     let trusted: Vec<_> = chain.trusted.iter().map(|der| der.clone().into()).collect();
-    let trust = Trust::These(Trusted::from(&trusted, "the case").map_err(|why| why.text)?);
+    let trust = Trust::These(Trusted::from(&trusted, "the case")?);
     let config = verify::client(trust, None, &Protocol::default()).expect("it has suites");
     let client = ClientConnection::new(Arc::new(config), dial::name_of(host)?);
     finish(client.expect("it begins"), showing_server(chain, version))

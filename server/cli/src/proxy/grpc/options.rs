@@ -245,8 +245,7 @@ impl Options {
         let Some(tls) = &self.tls else { return Ok(None) };
         let host = self.address.rsplit_once(':').map_or("", |(host, _)| host);
         let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
-        let credentials =
-            Credentials::open(tls.clone(), &self.data_dir, &[host]).map_err(|why| why.text)?;
+        let credentials = Credentials::open(tls.clone(), &self.data_dir, &[host])?;
         credentials.watch().map_err(|error| error.to_string())?;
         Ok(Some(credentials))
     }
@@ -269,7 +268,7 @@ fn check_certificate(path: &str) -> Result<(), String> {
     if path.is_empty() {
         return Ok(());
     }
-    let found = certificates(Path::new(path), "--cert").map_err(|why| why.text)?;
+    let found = certificates(Path::new(path), "--cert")?;
     let names = found.first().map(|first| Names::of(first)).transpose()?;
     match names.map(|names| names.common_name).filter(|name| !name.is_empty()) {
         None => Ok(()),
