@@ -15,19 +15,19 @@
 //!
 //! Worked example: `compare --quick --rows put,get-64 --members 1`.
 
-pub mod cluster;
+pub(crate) mod cluster;
 mod control_plane;
-pub mod disk;
-pub mod failover;
+pub(crate) mod disk;
+pub(crate) mod failover;
 mod limit;
 mod machine;
-pub mod measure;
-pub mod million;
-pub mod outcome;
-pub mod plots;
-pub mod render;
-pub mod rows;
-pub mod stats;
+pub(crate) mod measure;
+pub(crate) mod million;
+pub(crate) mod outcome;
+pub(crate) mod plots;
+pub(crate) mod render;
+pub(crate) mod rows;
+pub(crate) mod stats;
 mod trials;
 
 use std::fs;

@@ -22,7 +22,7 @@ pub(crate) mod copier;
 mod http2;
 mod listing;
 pub(crate) mod nuisance;
-pub mod null;
+pub(crate) mod null;
 mod pb;
 pub(crate) mod probes;
 mod process;
@@ -46,7 +46,7 @@ pub(crate) use process::Footprint;
 use process::ThreadTimes;
 pub use process::Usage;
 pub(crate) use ready::{Status, status_of, term_of, term_with_tls};
-pub use ready::{Writer, leader_of, wait_ready};
+pub(crate) use ready::{Writer, leader_of, wait_ready};
 pub use report::Report;
 pub use tally::{Cell, Kind, Tally};
 use values::Pattern;
@@ -246,7 +246,7 @@ pub fn run(config: &Config) -> Result<Report, String> {
 ///
 /// # Errors
 /// As [`run`].
-pub fn run_and_announce(config: &Config, announce: impl FnOnce()) -> Result<Report, String> {
+pub(crate) fn run_and_announce(config: &Config, announce: impl FnOnce()) -> Result<Report, String> {
     if config.endpoints.is_empty() || config.prefix.is_empty() {
         return Err("endpoints and prefix may not be empty".to_owned());
     }

@@ -19,7 +19,7 @@ mod disk;
 mod etcd;
 mod kubernetes;
 mod node;
-pub mod patch;
+mod patch;
 pub mod seeds;
 mod takeover;
 mod transfers;

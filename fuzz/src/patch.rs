@@ -18,7 +18,7 @@ const PATCHES_MAX: usize = 64;
 
 const BLOCK: usize = 4096;
 
-pub fn patched(files: &mut [Vec<u8>], patches: &[u8]) {
+pub(crate) fn patched(files: &mut [Vec<u8>], patches: &[u8]) {
     for patch in patches.as_chunks::<PATCH>().0.iter().take(PATCHES_MAX) {
         apply(files, patch);
     }

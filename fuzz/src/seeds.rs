@@ -39,7 +39,8 @@ use crate::wal::RAW;
 pub use crate::wal::log;
 
 /// The cluster and the member whose data the checkpoints contain.
-pub const IDENTITY: EngineIdentity = EngineIdentity { cluster: ClusterId(1), member: MemberId(1) };
+pub(crate) const IDENTITY: EngineIdentity =
+    EngineIdentity { cluster: ClusterId(1), member: MemberId(1) };
 
 /// The number of variants of each kind of valid bytes.
 const VARIANTS: u8 = 2;

@@ -31,7 +31,7 @@ unsafe extern "C" {
 }
 
 /// Lets the member measure the heap, and return its free memory.
-pub fn register() {
+pub(crate) fn register() {
     let used_bytes = || USED_BYTES.load(Relaxed).max(0) as u64;
     // mimalloc returns memory to the OS only during later frees, so an idle member needs these.
     let (release, collect) = (|| mi_collect(true), || mi_collect(false));

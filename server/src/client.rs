@@ -6,13 +6,13 @@
 //! Worked example: `put("a", "1")` becomes a gRPC call over a stream in memory. The member serves
 //! it like a call from the network, with the same limits and permissions.
 
-pub mod election;
-pub mod endpoints;
-pub mod kv;
-pub mod lease;
-pub mod lock;
-pub mod txn;
-pub mod watch;
+pub(crate) mod election;
+pub(crate) mod endpoints;
+pub(crate) mod kv;
+pub(crate) mod lease;
+pub(crate) mod lock;
+pub(crate) mod txn;
+pub(crate) mod watch;
 
 use std::sync::Arc;
 use std::time::Duration;

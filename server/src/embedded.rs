@@ -8,8 +8,8 @@
 //! Worked example: `stop` orders the stop through the member's `Control`. The member's thread
 //! stops the member, drops its event loop, and sets the outcome. `stop` joins the thread.
 
-pub mod cluster;
-pub mod config;
+pub(crate) mod cluster;
+pub(crate) mod config;
 mod ports;
 
 use std::net::SocketAddr;

@@ -90,7 +90,7 @@ fn parse(args: Vec<OsString>) -> Result<Arguments, FlagError> {
     Err(FlagError::Bad(format!("the following required arguments were not provided:\n  {missing}")))
 }
 
-pub fn main(args: Vec<OsString>) -> ExitCode {
+pub(crate) fn main(args: Vec<OsString>) -> ExitCode {
     let arguments = match parse(args) {
         Ok(arguments) => arguments,
         Err(FlagError::Help) => return super::print(&page(&[&LINE])),

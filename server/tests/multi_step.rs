@@ -27,9 +27,9 @@
 //! as `a="1" c2 m3 l7`: created at r2, modified at r3, lease 7. Leases are hexadecimal, as in keys.
 
 mod multi_step {
-    pub mod show;
+    pub(crate) mod show;
     mod streamed;
-    pub mod world;
+    pub(crate) mod world;
 }
 #[path = "../../core/tests/runner/mod.rs"]
 mod runner;

@@ -32,23 +32,23 @@ use holdfast_storage::wal::WalOptions;
 use tempfile::TempDir;
 
 #[derive(Default)]
-pub struct Times(Vec<Duration>);
+pub(crate) struct Times(Vec<Duration>);
 
 impl Times {
-    pub fn push(&mut self, took: Duration) {
+    pub(crate) fn push(&mut self, took: Duration) {
         self.0.push(took);
     }
 
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.0.clear();
     }
 
-    pub fn longest(&self) -> Duration {
+    pub(crate) fn longest(&self) -> Duration {
         self.0.iter().max().copied().unwrap_or_default()
     }
 
     /// The median, the 99th percentile, the longest duration, and the number of durations.
-    pub fn show(&mut self) -> String {
+    pub(crate) fn show(&mut self) -> String {
         self.0.sort_unstable();
         let at =
             |share: usize| self.0.get((self.0.len() * share / 1000).min(self.0.len().max(1) - 1));
@@ -58,14 +58,14 @@ impl Times {
     }
 }
 
-pub fn cpu() -> Duration {
+pub(crate) fn cpu() -> Duration {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
     Duration::new(now.tv_sec as u64, now.tv_nsec as u32)
 }
 
 /// The CPU times of the parts of a turn.
 #[derive(Default)]
-pub struct Pieces {
+pub(crate) struct Pieces {
     pub turn: Times,
     /// The time to take over a new state, announce it to the watches, and release the old one.
     pub announce: Times,
@@ -76,13 +76,13 @@ pub struct Pieces {
 }
 
 impl Pieces {
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         for times in [&mut self.turn, &mut self.announce, &mut self.answer, &mut self.watch] {
             times.clear();
         }
     }
 
-    pub fn show(&mut self, what: &str) {
+    pub(crate) fn show(&mut self, what: &str) {
         println!("  {what}: median / p99 / longest");
         println!("    driver   {}", self.turn.show());
         println!("    announce {}", self.announce.show());
@@ -91,7 +91,7 @@ impl Pieces {
     }
 }
 
-pub struct Rig {
+pub(crate) struct Rig {
     began: std::time::Instant,
     driver: Driver,
     facts: Vec<Fact>,
@@ -108,7 +108,7 @@ pub struct Rig {
 
 impl Rig {
     /// Starts a new single member, which becomes the leader.
-    pub fn new(name: &str, limits: Limits) -> Rig {
+    pub(crate) fn new(name: &str, limits: Limits) -> Rig {
         let folder = TempDir::with_prefix_in(name, env!("CARGO_TARGET_TMPDIR"));
         let folder = folder.expect("the target folder can be written");
         let disk: Arc<dyn Disk> = Arc::new(
@@ -168,15 +168,15 @@ impl Rig {
         rig
     }
 
-    pub fn now(&self) -> Instant {
+    pub(crate) fn now(&self) -> Instant {
         Instant(self.began.elapsed().as_nanos() as u64)
     }
 
-    pub fn facts(&mut self) -> Vec<Fact> {
+    pub(crate) fn facts(&mut self) -> Vec<Fact> {
         std::mem::take(&mut self.facts)
     }
 
-    pub fn ask(&mut self, query: Query) -> StreamId {
+    pub(crate) fn ask(&mut self, query: Query) -> StreamId {
         self.calls += 1;
         let call = StreamId(self.calls);
         let (now, by) = (self.now(), Credential::default());
@@ -189,7 +189,7 @@ impl Rig {
         call
     }
 
-    pub fn wait(&mut self, call: StreamId) -> Answered {
+    pub(crate) fn wait(&mut self, call: StreamId) -> Answered {
         loop {
             if let Some(answered) = self.answers.remove(&call) {
                 return answered;
@@ -199,7 +199,7 @@ impl Rig {
     }
 
     /// Runs one turn, and then the work of the disk and the edge that follows from it.
-    pub fn turn(&mut self) {
+    pub(crate) fn turn(&mut self) {
         let now = self.now();
         self.edge.flush(now, &mut self.inbox);
         let begun = cpu();
@@ -209,7 +209,7 @@ impl Rig {
         self.deliver(now);
     }
 
-    pub fn is_busy(&self) -> bool {
+    pub(crate) fn is_busy(&self) -> bool {
         !self.inbox.is_empty() || self.driver.deadline() <= self.now()
     }
 
@@ -245,7 +245,7 @@ impl Rig {
         self.told.clear();
     }
 
-    pub fn open(&mut self, stream: WatchStreamId) {
+    pub(crate) fn open(&mut self, stream: WatchStreamId) {
         let now = self.now();
         self.edge.watches().0.open(stream, now);
     }

@@ -8,12 +8,12 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-pub use holdfast_jepsen::harness::Side;
+pub(crate) use holdfast_jepsen::harness::Side;
 use holdfast_jepsen::harness::{self, Folder, Signal};
 
 use crate::loadgen::{self, Tls};
 
-pub struct Cluster {
+pub(crate) struct Cluster {
     side: Side,
     members: harness::Cluster,
     /// The leader at the last call of [`Cluster::find_leader`].
@@ -27,7 +27,12 @@ impl Cluster {
     ///
     /// # Errors
     /// A binary that does not start, or servers that do not answer.
-    pub fn start(side: Side, binary: &Path, data: &Path, count: usize) -> Result<Cluster, String> {
+    pub(crate) fn start(
+        side: Side,
+        binary: &Path,
+        data: &Path,
+        count: usize,
+    ) -> Result<Cluster, String> {
         Cluster::start_with(side, binary, (data, count), (Vec::new(), None))
     }
 
@@ -35,7 +40,7 @@ impl Cluster {
     ///
     /// # Errors
     /// As [`Cluster::start`].
-    pub fn start_large(
+    pub(crate) fn start_large(
         side: Side,
         binary: &Path,
         data: &Path,
@@ -49,7 +54,7 @@ impl Cluster {
     ///
     /// # Errors
     /// As [`Cluster::start`].
-    pub fn start_with(
+    pub(crate) fn start_with(
         side: Side,
         binary: &Path,
         (data, count): (&Path, usize),
@@ -65,7 +70,7 @@ impl Cluster {
     ///
     /// # Errors
     /// As [`Cluster::start`], and those of `restore`.
-    pub fn restored(
+    pub(crate) fn restored(
         side: Side,
         binary: &Path,
         (data, flags): (&Path, Vec<String>),
@@ -81,7 +86,7 @@ impl Cluster {
     ///
     /// # Errors
     /// As [`Cluster::start`].
-    pub fn start_secure(
+    pub(crate) fn start_secure(
         side: Side,
         binary: &Path,
         (data, count): (&Path, usize),
@@ -110,7 +115,7 @@ impl Cluster {
 
     /// Starts the processes that do not run, on the existing data. Returns the time from the first
     /// start until each server has answered a linearizable read.
-    pub fn restart(&mut self) -> Result<Duration, String> {
+    pub(crate) fn restart(&mut self) -> Result<Duration, String> {
         let begun = Instant::now();
         self.members.start_missing()?;
         let (layout, patience) = (&self.members.layout, self.members.patience);
@@ -125,7 +130,7 @@ impl Cluster {
     }
 
     /// The members' client addresses, the leader's first.
-    pub fn endpoints(&self) -> &[SocketAddr] {
+    pub(crate) fn endpoints(&self) -> &[SocketAddr] {
         &self.endpoints
     }
 
@@ -139,15 +144,15 @@ impl Cluster {
         (self.members.pids()[self.leader], self.members.layout.data_dir(self.leader))
     }
 
-    pub fn tls(&self) -> Option<&Tls> {
+    pub(crate) fn tls(&self) -> Option<&Tls> {
         self.members.tls()
     }
 
-    pub fn folder(&self) -> &Path {
+    pub(crate) fn folder(&self) -> &Path {
         &self.members.layout.dir
     }
 
-    pub fn pids(&self) -> Vec<u32> {
+    pub(crate) fn pids(&self) -> Vec<u32> {
         self.members.pids()
     }
 
@@ -155,7 +160,7 @@ impl Cluster {
     ///
     /// # Errors
     /// A server has ended. The text has its name, its exit status and its last message.
-    pub fn check_alive(&mut self) -> Result<(), String> {
+    pub(crate) fn check_alive(&mut self) -> Result<(), String> {
         self.members.check_alive().map_err(|error| self.side.blame(&error))
     }
 
@@ -163,17 +168,17 @@ impl Cluster {
     ///
     /// # Errors
     /// A process that has ended.
-    pub fn halt(&self) -> Result<(), String> {
+    pub(crate) fn halt(&self) -> Result<(), String> {
         Ok(self.members.signal_all(Signal::STOP)?)
     }
 
     /// Resumes the halted processes.
-    pub fn go_on(&self) -> Result<(), String> {
+    pub(crate) fn go_on(&self) -> Result<(), String> {
         Ok(self.members.signal_all(Signal::CONT)?)
     }
 
     /// Sends a signal to the leader that [`Cluster::find_leader`] last found.
-    pub fn signal_leader(&self, signal: Signal) -> Result<(), String> {
+    pub(crate) fn signal_leader(&self, signal: Signal) -> Result<(), String> {
         Ok(self.members.signal(self.leader, signal)?)
     }
 
@@ -181,7 +186,7 @@ impl Cluster {
     ///
     /// # Errors
     /// The process does not end.
-    pub fn await_leader_end(&mut self) -> Result<(), String> {
+    pub(crate) fn await_leader_end(&mut self) -> Result<(), String> {
         self.members.blocking_wait_for_end(self.leader)?;
         Ok(())
     }
@@ -190,7 +195,7 @@ impl Cluster {
     ///
     /// # Errors
     /// A process that does not end.
-    pub fn stop(&mut self, signal: Signal) -> Result<(), String> {
+    pub(crate) fn stop(&mut self, signal: Signal) -> Result<(), String> {
         self.members.signal_all(signal)?;
         for at in self.members.started() {
             self.members.blocking_wait_for_end(at)?;
@@ -202,7 +207,7 @@ impl Cluster {
     ///
     /// # Errors
     /// A member does not answer, or none leads.
-    pub fn find_leader(&mut self) -> Result<(), String> {
+    pub(crate) fn find_leader(&mut self) -> Result<(), String> {
         for at in 0..self.members.size() {
             let (member, leader) =
                 loadgen::leader_of(self.members.layout.client_address(at), self.tls())?;

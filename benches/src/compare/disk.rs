@@ -49,7 +49,7 @@ impl Disk {
 }
 
 /// Bytes that the files below a folder take on disk. Files that vanish meanwhile count as nothing.
-pub fn bytes_below(folder: &Path) -> u64 {
+pub(crate) fn bytes_below(folder: &Path) -> u64 {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let sizes = entries.map(|entry| match entry.metadata() {
         Ok(meta) if meta.is_dir() => bytes_below(&entry.path()),
@@ -63,7 +63,7 @@ pub fn bytes_below(folder: &Path) -> u64 {
 ///
 /// # Errors
 /// A file cannot be opened or flushed.
-pub fn evict_below(folder: &Path) -> Result<(), String> {
+pub(crate) fn evict_below(folder: &Path) -> Result<(), String> {
     let evicted = each_file(folder, &mut |file| {
         file.sync_all()?; // the kernel keeps dirty pages
         Ok(rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?)

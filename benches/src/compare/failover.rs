@@ -51,13 +51,13 @@ impl Round {
 }
 
 /// The names for `--rows`.
-pub fn ids() -> impl Iterator<Item = &'static str> {
+pub(crate) fn ids() -> impl Iterator<Item = &'static str> {
     ENDS.iter().map(|(id, ..)| *id)
 }
 
 /// Measures both sides, prints a table, and draws the puts around the signal. Returns whether every
 /// round could be measured.
-pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
+pub(crate) fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
     let mut text = String::from(
         "| the leader | server | median pause | longest | failed puts |\n|---|---|---|---|---|\n",
     );

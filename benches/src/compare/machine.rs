@@ -3,7 +3,7 @@
 use std::fs;
 
 /// Facts about the machine, as names and values. Unreadable ones are left out.
-pub fn describe() -> Vec<(&'static str, String)> {
+pub(super) fn describe() -> Vec<(&'static str, String)> {
     let mut said = Vec::new();
     let cpuinfo = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     if let Some(model) = field(&cpuinfo, "model name") {

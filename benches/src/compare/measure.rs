@@ -16,7 +16,7 @@ use crate::loadgen::{self, Config, Op, Report, Tls, Usage};
 /// The null server is measured for this share of a row's time.
 const NULL_SHARE: f64 = 0.35;
 
-pub struct Measure<'a> {
+pub(crate) struct Measure<'a> {
     cluster: Cluster,
     scale: &'a Scale,
     stage: Stage,
@@ -27,7 +27,7 @@ pub struct Measure<'a> {
 
 impl<'a> Measure<'a> {
     /// Loads the stage's keys into a cluster that has just been started.
-    pub fn prepare(
+    pub(crate) fn prepare(
         cluster: Cluster,
         stage: Stage,
         scale: &'a Scale,
@@ -72,10 +72,6 @@ impl<'a> Measure<'a> {
         config.tls = self.cluster.tls().cloned();
         config.pids = self.cluster.pids();
         loadgen::run(&config)
-    }
-
-    pub fn row(&mut self, row: &Row) -> Run {
-        self.row_at(row, None)
     }
 
     /// Measures a row. `rate` paces the calls of a row that has no rate of its own.
@@ -137,7 +133,7 @@ impl<'a> Measure<'a> {
     ///
     /// # Errors
     /// A server does not end, does not come back, or accepts no connection.
-    pub fn facts(&mut self, wanted: &[Fact]) -> Result<Vec<(Fact, f64)>, String> {
+    pub(crate) fn facts(&mut self, wanted: &[Fact]) -> Result<Vec<(Fact, f64)>, String> {
         let wants = |fact| wanted.contains(&fact);
         self.cluster.go_on()?;
         if let (true, Some(tls)) = (wants(Fact::Connections), self.cluster.tls()) {
@@ -171,7 +167,7 @@ fn per_key(bytes: u64, keys: u64) -> f64 {
 ///
 /// # Errors
 /// The null server answered wrongly, or not at all.
-pub fn null_throughput(row: &Row, scale: &Scale, tls: Option<Tls>) -> Result<f64, String> {
+pub(crate) fn null_throughput(row: &Row, scale: &Scale, tls: Option<Tls>) -> Result<f64, String> {
     // The null server keeps no past events from which a watch could resume.
     let mut config = Config { tls, reconnect: 0.0, ..row.config(scale) };
     config.duration = scale.seconds * NULL_SHARE;

@@ -72,12 +72,12 @@ impl Line {
 }
 
 /// The names for `--rows`.
-pub fn ids() -> impl Iterator<Item = &'static str> {
+pub(crate) fn ids() -> impl Iterator<Item = &'static str> {
     ROWS.iter().map(|row| row.id)
 }
 
 /// Measures both sides and prints the tables. Returns whether all runs passed.
-pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
+pub(crate) fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
     let (objects, seconds) = if options.quick { QUICK } else { FULL };
     let (objects, seconds) =
         (options.objects.unwrap_or(objects), options.seconds.unwrap_or(seconds));

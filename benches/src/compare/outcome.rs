@@ -16,7 +16,7 @@ const MARGIN: f64 = 1.15;
 const MARGIN_LATENCY: f64 = 1.3;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Kind {
+pub(crate) enum Kind {
     /// A workload.
     Row {
         paced: bool,
@@ -28,7 +28,7 @@ pub enum Kind {
 }
 
 #[derive(Clone, Debug)]
-pub struct Line {
+pub(crate) struct Line {
     pub id: String,
     pub title: String,
     /// The number of members on each side.
@@ -38,7 +38,7 @@ pub struct Line {
 }
 
 impl Line {
-    pub fn metrics(&self) -> &'static [Metric] {
+    pub(crate) fn metrics(&self) -> &'static [Metric] {
         match self.kind {
             Kind::Row { .. } => &Metric::COLUMNS,
             Kind::Fact(_) => &[Metric::Value],
@@ -47,7 +47,7 @@ impl Line {
 
     /// The ratio of a metric. There is none for the throughput of clients with a fixed rate,
     /// because it says nothing about the servers.
-    pub fn ratio(&self, metric: Metric, disk: &Disk) -> Result<Summary, Refusal> {
+    pub(crate) fn ratio(&self, metric: Metric, disk: &Disk) -> Result<Summary, Refusal> {
         match self.kind {
             Kind::Row { paced: true, .. } if metric == Metric::Throughput => Err(Refusal::Nothing),
             _ => self.pairs.ratio(metric, disk),
@@ -55,7 +55,7 @@ impl Line {
     }
 
     /// How many times better Holdfast is than etcd. Below 1, it is worse.
-    pub fn times_better(&self, metric: Metric, disk: &Disk) -> Option<Summary> {
+    pub(crate) fn times_better(&self, metric: Metric, disk: &Disk) -> Option<Summary> {
         let ratio = self.ratio(metric, disk).ok()?;
         if self.more_is_better(metric) {
             return Some(ratio);
@@ -72,7 +72,7 @@ impl Line {
     }
 
     /// The metrics in which etcd wins every pair of runs, with a median beyond the noise margin.
-    pub fn etcd_is_better_in(&self, disk: &Disk) -> Vec<(Metric, Summary)> {
+    pub(crate) fn etcd_is_better_in(&self, disk: &Disk) -> Vec<(Metric, Summary)> {
         let better = |metric: &Metric| {
             let latency = matches!(metric, Metric::P50 | Metric::P99 | Metric::P999);
             let margin = if latency { MARGIN_LATENCY } else { MARGIN };
@@ -84,7 +84,7 @@ impl Line {
 
     /// Notes for the reader: why there is no ratio, whether the client was the limit, and other
     /// load on the machine.
-    pub fn notes(&self, disk: &Disk) -> Vec<String> {
+    pub(crate) fn notes(&self, disk: &Disk) -> Vec<String> {
         let mut notes = Vec::new();
         if let Err(refusal) = self.pairs.check(disk) {
             notes.push(format!("no ratio: {refusal}"));
@@ -167,7 +167,7 @@ fn run_json(run: &Run) -> Value {
 }
 
 #[derive(Clone, Debug)]
-pub struct Outcome {
+pub(crate) struct Outcome {
     pub machine: Vec<(&'static str, String)>,
     pub disk: Disk,
     pub lines: Vec<Line>,
@@ -175,13 +175,13 @@ pub struct Outcome {
 
 impl Outcome {
     /// Whether all runs of both sides were free of errors.
-    pub fn is_good(&self) -> bool {
+    pub(crate) fn is_good(&self) -> bool {
         let good = |run: &Run| run.as_ref().is_ok_and(|sample| sample.errors.is_empty());
         self.lines.iter().all(|line| line.pairs.etcd.iter().chain(&line.pairs.holdfast).all(good))
     }
 
     /// A warning that the results may be due to chance, if there is reason for one.
-    pub fn doubt(&self) -> Option<&'static str> {
+    pub(crate) fn doubt(&self) -> Option<&'static str> {
         if self.lines.iter().any(|line| line.others() >= NOISY_CORES) {
             Some("the machine was busy with other things, so this is no claim")
         } else if self.lines.iter().all(|line| line.pairs.etcd.len() < 2) {
@@ -191,7 +191,7 @@ impl Outcome {
         }
     }
 
-    pub fn where_etcd_is_better(&self) -> Vec<String> {
+    pub(crate) fn where_etcd_is_better(&self) -> Vec<String> {
         let mut sentences = Vec::new();
         for line in &self.lines {
             for (metric, times) in line.etcd_is_better_in(&self.disk) {
@@ -204,7 +204,7 @@ impl Outcome {
     }
 
     /// The whole outcome as JSON. A number that is not finite becomes null.
-    pub fn to_json(&self) -> Value {
+    pub(crate) fn to_json(&self) -> Value {
         json!({
             "machine": Value::from_iter(self.machine.iter().cloned()),
             "disk": self.disk.name,

@@ -113,7 +113,7 @@ const SWEEPS: [Sweep; 6] = [
     },
 ];
 
-pub fn ids() -> impl Iterator<Item = &'static str> {
+pub(crate) fn ids() -> impl Iterator<Item = &'static str> {
     SWEEPS.iter().map(|sweep| sweep.id)
 }
 
@@ -121,7 +121,7 @@ pub fn ids() -> impl Iterator<Item = &'static str> {
 ///
 /// # Errors
 /// A chart cannot be written. A point that fails is reported and left out.
-pub fn draw(options: &Options, setting: &Setting) -> Result<bool, String> {
+pub(crate) fn draw(options: &Options, setting: &Setting) -> Result<bool, String> {
     let mut good = true;
     let mut results = Vec::new();
     for sweep in SWEEPS.iter().filter(|sweep| is_named(sweep.id, &options.rows)) {

@@ -1,6 +1,6 @@
 //! Shows results to people: as Markdown, as HTML and as SVG pictures.
 
-pub mod chart;
-pub mod page;
-pub mod svg;
-pub mod table;
+pub(crate) mod chart;
+pub(crate) mod page;
+pub(crate) mod svg;
+pub(crate) mod table;

@@ -28,7 +28,7 @@ impl Scale {
         settle: 2.0,
     };
     /// A smaller scale, with which everything ends within three minutes.
-    pub const QUICK: Scale = Scale {
+    pub(crate) const QUICK: Scale = Scale {
         seconds: 0.8,
         warmup: 0.2,
         stall_seconds: 2.0,
@@ -40,7 +40,7 @@ impl Scale {
 
 /// A prepared database that several rows use. Each side starts anew for each stage of each round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Stage {
+pub(crate) enum Stage {
     /// Empty at first.
     Puts,
     /// `keys` keys.
@@ -61,7 +61,7 @@ pub enum Stage {
 
 impl Stage {
     /// All stages, in the order in which they run.
-    pub const ALL: [Stage; 8] = [
+    pub(crate) const ALL: [Stage; 8] = [
         Stage::Puts,
         Stage::Reads,
         Stage::Pods,
@@ -73,7 +73,7 @@ impl Stage {
     ];
 
     /// The loads that write the stage's keys, one after the other.
-    pub fn loads(self, scale: &Scale) -> Vec<Config> {
+    pub(crate) fn loads(self, scale: &Scale) -> Vec<Config> {
         let load = |keys| Config { keys, conns: 2, inflight: 4, ..Config::new(Op::Load, &[]) };
         let pods = || {
             let mut config = load(PODS);
@@ -96,7 +96,7 @@ const PODS: u64 = 10_000;
 
 /// The background load that runs during a row's calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Beside {
+pub(crate) enum Beside {
     Nothing,
     /// A compaction of all old revisions.
     Compaction,
@@ -104,7 +104,7 @@ pub enum Beside {
     Range,
 }
 
-pub struct Row {
+pub(crate) struct Row {
     /// The name on the command line. A prefix that ends before a dash selects several rows.
     pub id: &'static str,
     pub title: &'static str,
@@ -119,7 +119,7 @@ pub struct Row {
 
 impl Row {
     /// The settings for the load generator, without endpoints and processes.
-    pub fn config(&self, scale: &Scale) -> Config {
+    pub(crate) fn config(&self, scale: &Scale) -> Config {
         let mut config = Config {
             conns: self.clients.0,
             inflight: self.clients.1,
@@ -133,23 +133,23 @@ impl Row {
     }
 
     /// Whether the clients send at a fixed rate. Then throughput says nothing about the server.
-    pub fn is_paced(&self, scale: &Scale) -> bool {
+    pub(crate) fn is_paced(&self, scale: &Scale) -> bool {
         self.config(scale).rate > 0.0
     }
 
     /// Whether the row's throughput counts watch events instead of calls.
-    pub fn counts_events(&self) -> bool {
+    pub(crate) fn counts_events(&self) -> bool {
         self.stage == Stage::Watches
     }
 
-    pub fn must_find(&self) -> bool {
+    pub(crate) fn must_find(&self) -> bool {
         self.stage != Stage::Puts
     }
 }
 
 /// A number that is measured once in a round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Fact {
+pub(crate) enum Fact {
     /// Keys loaded per second, in transactions of a hundred.
     Load,
     /// Resident bytes per key after the load.
@@ -168,7 +168,7 @@ pub enum Fact {
 
 impl Fact {
     /// All facts, in the order of the table.
-    pub const ALL: [Fact; 7] = [
+    pub(crate) const ALL: [Fact; 7] = [
         Fact::Load,
         Fact::Memory,
         Fact::MemoryRestarted,
@@ -178,12 +178,12 @@ impl Fact {
         Fact::Connections,
     ];
 
-    pub fn stage(self) -> Stage {
+    pub(crate) fn stage(self) -> Stage {
         if self == Fact::Connections { Stage::Tls } else { Stage::Many }
     }
 
     /// The name on the command line.
-    pub fn id(self) -> &'static str {
+    pub(crate) fn id(self) -> &'static str {
         match self {
             Fact::Load => "load",
             Fact::Memory => "memory",
@@ -196,7 +196,7 @@ impl Fact {
     }
 
     /// The name in the table, with its unit.
-    pub fn title(self) -> &'static str {
+    pub(crate) fn title(self) -> &'static str {
         match self {
             Fact::Load => "load, transactions of 100 puts: keys/s",
             Fact::Memory => "resident memory per key after the load: B",
@@ -208,13 +208,13 @@ impl Fact {
         }
     }
 
-    pub fn more_is_better(self) -> bool {
+    pub(crate) fn more_is_better(self) -> bool {
         matches!(self, Fact::Load | Fact::Connections)
     }
 }
 
 /// Whether one of the names on the command line selects `id`. An empty list selects everything.
-pub fn is_named(id: &str, names: &[String]) -> bool {
+pub(crate) fn is_named(id: &str, names: &[String]) -> bool {
     let matches = |name: &String| id.strip_prefix(name.as_str()).is_some_and(is_end_of_word);
     names.is_empty() || names.iter().any(matches)
 }
@@ -291,7 +291,7 @@ use Op::{Cas, Kubernetes, LeaseGrant, LeaseKeepalive, Mixed, Put, Range, RangeSe
 use Stage::{Leases, Many, Pods, Puts, Reads, Stalls, Tls, Watches};
 
 #[rustfmt::skip]
-pub const ROWS: [Row; 35] = [
+pub(crate) const ROWS: [Row; 35] = [
     row("put-1", "put 256 B random, 1 client", Puts, Put, (1, 1), as_is).with_three_members(),
     row("put-16", "put 256 B random, 16 clients", Puts, Put, (4, 4), as_is),
     row("put-64", "put 256 B random, 64 clients = 8x8", Puts, Put, (8, 8), as_is)

@@ -17,7 +17,7 @@ const CLIENT_BOUND: f64 = 0.8;
 /// The quantities that a run measures. More is better for throughput. For `Value` it depends on the
 /// fact that is measured. Less is better for all others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Metric {
+pub(crate) enum Metric {
     /// Calls, or events, a second.
     Throughput,
     /// Microseconds.
@@ -37,7 +37,7 @@ pub enum Metric {
 }
 
 impl Metric {
-    pub const COLUMNS: [Metric; 7] = [
+    pub(crate) const COLUMNS: [Metric; 7] = [
         Metric::Throughput,
         Metric::P50,
         Metric::P99,
@@ -47,7 +47,7 @@ impl Metric {
         Metric::Written,
     ];
 
-    pub fn title(self) -> &'static str {
+    pub(crate) fn title(self) -> &'static str {
         match self {
             Metric::Throughput => "per second",
             Metric::P50 => "p50 us",
@@ -62,7 +62,7 @@ impl Metric {
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Sample {
+pub(crate) struct Sample {
     pub values: Vec<(Metric, f64)>,
     /// Wrong answers, each kind once.
     pub errors: Vec<String>,
@@ -73,16 +73,16 @@ pub struct Sample {
 }
 
 impl Sample {
-    pub fn get(&self, metric: Metric) -> Option<f64> {
+    pub(crate) fn get(&self, metric: Metric) -> Option<f64> {
         self.values.iter().find(|(known, _)| *known == metric).map(|(_, value)| *value)
     }
 }
 
 /// A run: its numbers, or why there are none (a server died, or could not be prepared).
-pub type Run = Result<Sample, String>;
+pub(crate) type Run = Result<Sample, String>;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub(crate) enum Refusal {
     /// One side was not run.
     Absent(Side),
     /// One side has no numbers: a server died.
@@ -107,14 +107,14 @@ impl fmt::Display for Refusal {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Summary {
+pub(crate) struct Summary {
     pub median: f64,
     pub low: f64,
     pub high: f64,
 }
 
 impl Summary {
-    pub fn of(values: impl IntoIterator<Item = f64>) -> Option<Summary> {
+    pub(crate) fn of(values: impl IntoIterator<Item = f64>) -> Option<Summary> {
         let mut values: Vec<f64> = values.into_iter().collect();
         values.sort_by(f64::total_cmp);
         let (low, high) = (*values.first()?, *values.last()?);
@@ -128,39 +128,39 @@ impl Summary {
     }
 
     /// Half of the distance from the lowest to the highest value, as a share of the median.
-    pub fn spread(&self) -> f64 {
+    pub(crate) fn spread(&self) -> f64 {
         if self.median == 0.0 { 0.0 } else { (self.high - self.low) / 2.0 / self.median }
     }
 
     /// Whether the result is inconclusive: some pairs of runs have ratios above 1, others below.
-    pub fn says_nothing(&self) -> bool {
+    pub(crate) fn says_nothing(&self) -> bool {
         self.low <= 1.0 && self.high >= 1.0
     }
 }
 
 /// The runs of both sides, in pairs. A side that was not run has none.
 #[derive(Clone, Debug, Default)]
-pub struct Pairs {
+pub(crate) struct Pairs {
     pub etcd: Vec<Run>,
     pub holdfast: Vec<Run>,
 }
 
 impl Pairs {
-    pub fn of(&self, side: Side) -> &[Run] {
+    pub(crate) fn of(&self, side: Side) -> &[Run] {
         match side {
             Side::Etcd => &self.etcd,
             Side::Holdfast => &self.holdfast,
         }
     }
 
-    pub fn push(&mut self, side: Side, run: Run) {
+    pub(crate) fn push(&mut self, side: Side, run: Run) {
         match side {
             Side::Etcd => self.etcd.push(run),
             Side::Holdfast => self.holdfast.push(run),
         }
     }
 
-    pub fn summary(&self, side: Side, metric: Metric) -> Option<Summary> {
+    pub(crate) fn summary(&self, side: Side, metric: Metric) -> Option<Summary> {
         Summary::of(self.of(side).iter().flatten().filter_map(|sample| sample.get(metric)))
     }
 
@@ -168,7 +168,7 @@ impl Pairs {
     ///
     /// # Errors
     /// The reason why the sides may not be compared.
-    pub fn check(&self, disk: &Disk) -> Result<(), Refusal> {
+    pub(crate) fn check(&self, disk: &Disk) -> Result<(), Refusal> {
         if disk.is_memory {
             return Err(Refusal::Memory(disk.name.clone()));
         }
@@ -188,7 +188,7 @@ impl Pairs {
     }
 
     /// Holdfast's value divided by etcd's.
-    pub fn ratio(&self, metric: Metric, disk: &Disk) -> Result<Summary, Refusal> {
+    pub(crate) fn ratio(&self, metric: Metric, disk: &Disk) -> Result<Summary, Refusal> {
         self.check(disk)?;
         let pairs = self.etcd.iter().flatten().zip(self.holdfast.iter().flatten());
         let ratios = pairs.filter_map(|(etcd, holdfast)| {
@@ -199,7 +199,7 @@ impl Pairs {
     }
 
     /// Whether a side's throughput is nearly the null server's, which is the client's own limit.
-    pub fn is_client_bound(&self, side: Side, null: Option<f64>) -> bool {
+    pub(crate) fn is_client_bound(&self, side: Side, null: Option<f64>) -> bool {
         let reached = self.summary(side, Metric::Throughput);
         let (Some(reached), Some(null)) = (reached, null) else { return false };
         reached.median >= CLIENT_BOUND * null

@@ -32,7 +32,7 @@ pub(crate) struct Experience {
 }
 
 impl Experience {
-    pub fn quantile(&self, share: f64) -> Duration {
+    pub(crate) fn quantile(&self, share: f64) -> Duration {
         let place = (self.latencies.len().saturating_sub(1) as f64 * share).ceil() as usize;
         self.latencies.get(place).copied().unwrap_or_default()
     }

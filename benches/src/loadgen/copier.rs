@@ -19,11 +19,11 @@ pub(crate) struct Pair {
 pub(crate) struct Copier(Caller);
 
 impl Copier {
-    pub fn connect(address: SocketAddr, tls: Option<&Tls>) -> Result<Copier, String> {
+    pub(crate) fn connect(address: SocketAddr, tls: Option<&Tls>) -> Result<Copier, String> {
         Caller::connect_with(address, tls, None).map(Copier)
     }
 
-    pub fn read(&mut self, prefix: &str) -> Result<Vec<Pair>, String> {
+    pub(crate) fn read(&mut self, prefix: &str) -> Result<Vec<Pair>, String> {
         let (mut start, mut pairs) = (prefix.as_bytes().to_vec(), Vec::new());
         loop {
             let page = self.0.call(Call::Range, |out| {
@@ -43,7 +43,7 @@ impl Copier {
     }
 
     /// Puts each pair with its lease. `change` makes the new key, and the new value.
-    pub fn write(
+    pub(crate) fn write(
         &mut self,
         pairs: &[Pair],
         change: impl Fn(&[u8]) -> Vec<u8>,

@@ -45,7 +45,7 @@ pub(super) struct Listing {
 
 impl Listing {
     /// Checks the next bytes of the answer. Returns the number of pairs that they complete.
-    pub fn take(&mut self, bytes: &[u8], pattern: &Pattern) -> u64 {
+    pub(super) fn take(&mut self, bytes: &[u8], pattern: &Pattern) -> u64 {
         let before = self.pairs;
         if self.error.is_none() {
             self.error = self.items(bytes, pattern).err();
@@ -54,7 +54,7 @@ impl Listing {
     }
 
     /// Checks the end of the answer, which must have at least `keys` pairs.
-    pub fn finish(&self, keys: u64) -> Result<Got, String> {
+    pub(super) fn finish(&self, keys: u64) -> Result<Got, String> {
         let Listing { pairs, count, revision, .. } = *self;
         if let Some(what) = self.error {
             Err(what.to_owned())

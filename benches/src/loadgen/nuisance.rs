@@ -38,7 +38,7 @@ pub(crate) struct Calls {
 }
 
 impl Calls {
-    pub fn count(&mut self, has_succeeded: bool) {
+    pub(crate) fn count(&mut self, has_succeeded: bool) {
         *if has_succeeded { &mut self.succeeded } else { &mut self.failed } += 1;
     }
 }
@@ -58,7 +58,7 @@ pub(crate) fn enable_users(address: SocketAddr, tls: Option<&Tls>) -> Result<Str
 
 impl Target<'_> {
     /// Opens connections that send the HTTP/2 preface, and then nothing.
-    pub fn idle_connections(&self, count: usize) -> Result<Connections, String> {
+    pub(crate) fn idle_connections(&self, count: usize) -> Result<Connections, String> {
         let limit = getrlimit(Resource::Nofile);
         // If raising the file limit fails, opening a connection below reports the error.
         let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
@@ -71,7 +71,7 @@ impl Target<'_> {
     }
 
     /// Opens watch streams for all past events below a prefix, and never reads them.
-    pub fn stuck_watches(&self, prefix: &str, count: usize) -> Result<Connections, String> {
+    pub(crate) fn stuck_watches(&self, prefix: &str, count: usize) -> Result<Connections, String> {
         let mut conns =
             self.greeted(count.div_ceil(CALLS_ON_A_CONNECTION), CALLS_ON_A_CONNECTION)?;
         for conn in &mut conns {
@@ -84,31 +84,35 @@ impl Target<'_> {
     }
 
     /// Keeps this many logins in flight.
-    pub fn log_in(&self, count: usize) -> Result<Calls, String> {
+    pub(crate) fn log_in(&self, count: usize) -> Result<Calls, String> {
         let conns = self.greeted(count.div_ceil(CALLS_ON_A_CONNECTION), CALLS_ON_A_CONNECTION)?;
         Ok(self.repeat(conns, (Call::Authenticate, Says::Once), &credentials))
     }
 
     /// Lets each client list a prefix again and again.
-    pub fn list(&self, prefix: &str, clients: usize) -> Result<Calls, String> {
+    pub(crate) fn list(&self, prefix: &str, clients: usize) -> Result<Calls, String> {
         let conns = self.greeted(clients, 1)?;
         Ok(self.repeat(conns, (Call::Range, Says::Once), &|out| keys(out, prefix)))
     }
 
     /// Repeats a transaction that lists a prefix `ranges` times.
-    pub fn list_in_transactions(&self, prefix: &str, ranges: usize) -> Result<Calls, String> {
+    pub(crate) fn list_in_transactions(
+        &self,
+        prefix: &str,
+        ranges: usize,
+    ) -> Result<Calls, String> {
         let range = |out: &mut Vec<u8>| pb::put_message(out, 1, |out| keys(out, prefix));
         let txn = |out: &mut Vec<u8>| (0..ranges).for_each(|_| pb::put_message(out, 2, range));
         Ok(self.repeat(self.greeted(1, 1)?, (Call::Txn, Says::Once), &txn))
     }
 
     /// Watches a prefix with previous values. A stream that ends is opened again.
-    pub fn watch_previous_values(&self, prefix: &str) -> Result<Calls, String> {
+    pub(crate) fn watch_previous_values(&self, prefix: &str) -> Result<Calls, String> {
         let create = |out: &mut Vec<u8>| watch(out, prefix, PREV_KV_FIELD);
         Ok(self.repeat(self.greeted(1, 1)?, (Call::Watch, Says::More), &create))
     }
 
-    pub fn delete(&self, prefix: &str) -> Result<(), String> {
+    pub(crate) fn delete(&self, prefix: &str) -> Result<(), String> {
         let mut caller = Caller::connect(self.address, self.token)?;
         caller.call(Call::DeleteRange, |out| keys(out, prefix)).map(drop)
     }

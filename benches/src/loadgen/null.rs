@@ -37,7 +37,7 @@ const LISTENER: u64 = u64::MAX;
 const SLEEP: Timespec = Timespec { tv_sec: 0, tv_nsec: 20_000_000 };
 
 /// A running null server; dropping it ends it.
-pub struct Null {
+pub(crate) struct Null {
     address: SocketAddr,
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
@@ -45,7 +45,7 @@ pub struct Null {
 
 impl Null {
     /// Starts a server with answers that fit this run.
-    pub fn start(config: &Config) -> Result<Null, String> {
+    pub(crate) fn start(config: &Config) -> Result<Null, String> {
         let failed = |error: &dyn std::fmt::Display| format!("null server: {error}");
         let listener = TcpListener::bind("127.0.0.1:0").map_err(|error| failed(&error))?;
         listener.set_nonblocking(true).map_err(|error| failed(&error))?;
@@ -67,7 +67,7 @@ impl Null {
         Ok(Null { address, stop, thread: Some(thread) })
     }
 
-    pub fn address(&self) -> SocketAddr {
+    pub(crate) fn address(&self) -> SocketAddr {
         self.address
     }
 }

@@ -29,28 +29,28 @@ pub(crate) struct Prober {
 }
 
 impl Prober {
-    pub fn connect(address: SocketAddr) -> Result<Prober, String> {
+    pub(crate) fn connect(address: SocketAddr) -> Result<Prober, String> {
         Ok(Prober { address, caller: Caller::connect(address, None)? })
     }
 
     /// Returns the revision of the put.
-    pub fn put(&mut self, key: &str) -> Result<u64, String> {
+    pub(crate) fn put(&mut self, key: &str) -> Result<u64, String> {
         let answer = self.caller.call(Call::Put, |out| pb::put_bytes(out, 1, key.as_bytes()))?;
         Ok(pb::number_of(pb::bytes_of(&answer, 1), 3))
     }
 
-    pub fn delete(&mut self, prefix: &str) -> Result<(), String> {
+    pub(crate) fn delete(&mut self, prefix: &str) -> Result<(), String> {
         self.caller.call(Call::DeleteRange, |out| keys(out, prefix.as_bytes(), prefix)).map(drop)
     }
 
     /// Returns the number of pairs in the first page of a list.
-    pub fn page(&mut self, read: Read<'_>) -> Result<u64, String> {
+    pub(crate) fn page(&mut self, read: Read<'_>) -> Result<u64, String> {
         self.page_from(read.prefix.as_bytes(), read).map(|page| pairs_of(&page))
     }
 
     /// Reads all pages of a list, and returns the number of pairs. Checks that each page's `count`
     /// is the number of keys in this page and in all later ones.
-    pub fn list(&mut self, read: Read<'_>) -> Result<u64, String> {
+    pub(crate) fn list(&mut self, read: Read<'_>) -> Result<u64, String> {
         let (mut start, mut pairs, mut all) = (read.prefix.as_bytes().to_vec(), 0, None);
         loop {
             let page = self.page_from(&start, read)?;
@@ -68,7 +68,7 @@ impl Prober {
 
     /// Opens streams that watch a key from a revision on, and waits for an event on each. Returns
     /// the number of events.
-    pub fn resume(&self, key: &str, revision: u64, streams: usize) -> Result<u64, String> {
+    pub(crate) fn resume(&self, key: &str, revision: u64, streams: usize) -> Result<u64, String> {
         let mut conn = Conn::open(self.address, None, streams, 0).map_err(|it| it.to_string())?;
         let create = |out: &mut Vec<u8>| {
             pb::put_bytes(out, 1, key.as_bytes());

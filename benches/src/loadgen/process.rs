@@ -69,7 +69,7 @@ pub(crate) struct Footprint {
 }
 
 impl Footprint {
-    pub fn of(servers: &[u32]) -> Result<Footprint, String> {
+    pub(crate) fn of(servers: &[u32]) -> Result<Footprint, String> {
         let mut sum = Footprint::default();
         for process in servers.iter().map(u32::to_string) {
             sum.proportional_bytes += counter(&read(&process, "smaps_rollup")?, "Pss:")? << 10;
@@ -84,7 +84,7 @@ pub(super) struct ThreadTimes(BTreeMap<String, (String, f64)>);
 
 impl ThreadTimes {
     /// Leaves out threads that end meanwhile.
-    pub fn of(servers: &[u32]) -> ThreadTimes {
+    pub(super) fn of(servers: &[u32]) -> ThreadTimes {
         let tasks = servers.iter().flat_map(|server| {
             let tasks =
                 fs::read_dir(format!("/proc/{server}/task")).into_iter().flatten().flatten();
@@ -103,7 +103,7 @@ impl ThreadTimes {
     }
 
     /// The seconds since an earlier reading. Threads whose names differ only in a number count as one.
-    pub fn since(&self, earlier: &ThreadTimes) -> BTreeMap<String, f64> {
+    pub(super) fn since(&self, earlier: &ThreadTimes) -> BTreeMap<String, f64> {
         let mut sums = BTreeMap::new();
         for (id, (name, seconds)) in &self.0 {
             let name = name

@@ -21,7 +21,11 @@ const CALL: Duration = Duration::from_secs(5);
 ///
 /// # Errors
 /// There is no such answer in time. The text has the last failure.
-pub fn wait_ready(address: SocketAddr, tls: Option<&Tls>, limit: Duration) -> Result<(), String> {
+pub(crate) fn wait_ready(
+    address: SocketAddr,
+    tls: Option<&Tls>,
+    limit: Duration,
+) -> Result<(), String> {
     let begun = Instant::now();
     loop {
         let read = ask(address, tls, Call::Range, |out| pb::put_bytes(out, 1, b"ready?"));
@@ -39,7 +43,7 @@ pub fn wait_ready(address: SocketAddr, tls: Option<&Tls>, limit: Duration) -> Re
 ///
 /// # Errors
 /// The server cannot be reached, or does not answer.
-pub fn leader_of(address: SocketAddr, tls: Option<&Tls>) -> Result<(u64, u64), String> {
+pub(crate) fn leader_of(address: SocketAddr, tls: Option<&Tls>) -> Result<(u64, u64), String> {
     status_of(address, tls).map(|status| (status.member, status.leader))
 }
 
@@ -75,11 +79,11 @@ pub(super) struct Caller {
 }
 
 impl Caller {
-    pub fn connect(address: SocketAddr, token: Option<&str>) -> Result<Caller, String> {
+    pub(super) fn connect(address: SocketAddr, token: Option<&str>) -> Result<Caller, String> {
         Caller::connect_with(address, None, token)
     }
 
-    pub fn connect_with(
+    pub(crate) fn connect_with(
         address: SocketAddr,
         tls: Option<&Tls>,
         token: Option<&str>,
@@ -90,7 +94,11 @@ impl Caller {
         Ok(Caller { address, tls: tls.cloned(), token: token.map(str::to_owned), conn })
     }
 
-    pub fn call(&mut self, call: Call, fill: impl FnOnce(&mut Vec<u8>)) -> Result<Vec<u8>, String> {
+    pub(super) fn call(
+        &mut self,
+        call: Call,
+        fill: impl FnOnce(&mut Vec<u8>),
+    ) -> Result<Vec<u8>, String> {
         let answered = answer(&mut self.conn, call, CALL, fill);
         if answered.is_err() {
             *self = Caller::connect_with(self.address, self.tls.as_ref(), self.token.as_deref())?;
@@ -99,20 +107,20 @@ impl Caller {
     }
 }
 
-pub struct Writer {
+pub(crate) struct Writer {
     conn: Conn,
     count: u64,
 }
 
 impl Writer {
     /// Connects to a member.
-    pub fn connect(address: SocketAddr, tls: Option<&Tls>) -> Result<Writer, String> {
+    pub(crate) fn connect(address: SocketAddr, tls: Option<&Tls>) -> Result<Writer, String> {
         let conn = Conn::open(address, tls, 1, 0);
         Ok(Writer { conn: conn.map_err(|error| format!("{address}: {error}"))?, count: 0 })
     }
 
     /// Puts the next key.
-    pub fn put(&mut self, limit: Duration) -> Result<(), String> {
+    pub(crate) fn put(&mut self, limit: Duration) -> Result<(), String> {
         self.count += 1;
         let value = self.count.to_string();
         let fill = |out: &mut Vec<u8>| {

@@ -61,7 +61,7 @@ impl Report {
         self.tally.counted as f64 / self.seconds
     }
 
-    pub fn events_per_second(&self) -> f64 {
+    pub(crate) fn events_per_second(&self) -> f64 {
         self.tally.events as f64 / self.seconds
     }
 
@@ -71,20 +71,20 @@ impl Report {
 
     /// The time within which this share of the calls of one kind was answered. `None` if no such
     /// call ended within the measured time.
-    pub fn quantile_of(&self, kind: Kind, share: f64) -> Option<Duration> {
+    pub(crate) fn quantile_of(&self, kind: Kind, share: f64) -> Option<Duration> {
         Some(Duration::from_nanos(self.tally.latencies.get(&kind)?.value_at_quantile(share)))
     }
 
-    pub fn pairs_per_second(&self) -> f64 {
+    pub(crate) fn pairs_per_second(&self) -> f64 {
         self.tally.pairs as f64 / self.seconds
     }
 
-    pub fn bytes_per_second(&self) -> f64 {
+    pub(crate) fn bytes_per_second(&self) -> f64 {
         self.tally.streamed as f64 / self.seconds
     }
 
     /// The quantile of the delays from sending a put to receiving its event.
-    pub fn event_quantile(&self, share: f64) -> Duration {
+    pub(crate) fn event_quantile(&self, share: f64) -> Duration {
         self.quantile_of(Kind::Watch, share).unwrap_or_default()
     }
 

@@ -68,7 +68,7 @@ pub(super) enum Request {
 }
 
 impl Request {
-    pub fn kind(self) -> Kind {
+    pub(super) fn kind(self) -> Kind {
         match self {
             Request::Put { .. } => Kind::Put,
             Request::Range { .. } => Kind::Range,
@@ -91,7 +91,7 @@ impl Request {
 
     /// The request for the next page of a list, or `None` at its end. `newest` is the revision of
     /// the last answer.
-    pub fn next_page(self, newest: i64) -> Option<Request> {
+    pub(super) fn next_page(self, newest: i64) -> Option<Request> {
         let (nth, revision) = match self {
             Request::Page { .. } => (1, newest),
             Request::NextPage { nth, revision } => (nth + 1, revision),
@@ -100,7 +100,7 @@ impl Request {
         (nth < LIST_PAGES).then_some(Request::NextPage { nth, revision })
     }
 
-    pub fn call(self) -> (Call, Says) {
+    pub(super) fn call(self) -> (Call, Says) {
         match self {
             Request::Put { .. } => (Call::Put, Says::Once),
             Request::Range { .. }
@@ -136,7 +136,7 @@ pub(super) struct Source<'a> {
 }
 
 impl<'a> Source<'a> {
-    pub fn new(config: &'a Config, pattern: &'a Pattern, thread: (u64, u64)) -> Source<'a> {
+    pub(super) fn new(config: &'a Config, pattern: &'a Pattern, thread: (u64, u64)) -> Source<'a> {
         Source {
             config,
             pattern,
@@ -149,7 +149,7 @@ impl<'a> Source<'a> {
     }
 
     /// Appends the message of a request that is sent at `now`.
-    pub fn write(&mut self, out: &mut Vec<u8>, request: Request, now: u64) {
+    pub(super) fn write(&mut self, out: &mut Vec<u8>, request: Request, now: u64) {
         match request {
             Request::Put { key } => {
                 self.name(key);
@@ -253,7 +253,7 @@ impl<'a> Source<'a> {
     }
 
     /// The keys of this thread's nth batch.
-    pub fn batch(&self, nth: u64) -> std::ops::Range<u64> {
+    pub(super) fn batch(&self, nth: u64) -> std::ops::Range<u64> {
         let (thread, threads) = self.thread;
         let from = (nth * threads + thread) * self.config.batch;
         from..(from + self.config.batch).min(self.config.keys).max(from)

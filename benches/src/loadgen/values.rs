@@ -32,20 +32,20 @@ pub(super) struct Pattern {
 }
 
 impl Pattern {
-    pub fn new(value_size_max: usize) -> Pattern {
+    pub(super) fn new(value_size_max: usize) -> Pattern {
         let mut random = Rng::new(42);
         let length = PATTERN + value_size_max.max(BEHIND);
         let bytes = (0..length).map(|_| b'A' + (random.next() >> 59) as u8 % 26).collect();
         Pattern { bytes, places: PATTERN }
     }
 
-    pub fn of(config: &Config) -> Pattern {
+    pub(super) fn of(config: &Config) -> Pattern {
         let places = if config.alike { 1 } else { PATTERN };
         Pattern { places, ..Pattern::new(config.val_size.max(config.val_max)) }
     }
 
     /// Appends a field with a value of `size` bytes, sent at `now`, chosen by `random`.
-    pub fn put(&self, out: &mut Vec<u8>, field: u32, size: usize, random: u64, now: u64) {
+    pub(super) fn put(&self, out: &mut Vec<u8>, field: u32, size: usize, random: u64, now: u64) {
         let from = (random % self.places as u64) as usize;
         pb::put_head(out, field, size);
         if let Some(rest) = size.checked_sub(HEAD) {
@@ -59,7 +59,7 @@ impl Pattern {
 
     /// The time at which a value was sent. Zero if the value is too short to have one. `None` if no
     /// load generator wrote the value.
-    pub fn check(&self, value: &[u8]) -> Option<u64> {
+    pub(super) fn check(&self, value: &[u8]) -> Option<u64> {
         let Some((head, rest)) = value.split_at_checked(HEAD) else { return Some(0) };
         let (whence, when) = head.split_at(WHENCE);
         let from = usize::try_from(hexadecimal(whence)?).ok()?;

@@ -72,7 +72,7 @@ struct Learned {
 }
 
 impl<'a> Work<'a> {
-    pub fn new(
+    pub(super) fn new(
         config: &'a Config,
         shared: &'a Shared,
         pattern: &'a Pattern,
@@ -99,7 +99,7 @@ impl<'a> Work<'a> {
 
     /// Prepares a new connection before the measurement: creates its watches, or begins to read the
     /// revisions of all keys.
-    pub fn prepare(&mut self, conn: &mut Conn) {
+    pub(super) fn prepare(&mut self, conn: &mut Conn) {
         let number = conn.number();
         if self.slots.len() <= number {
             self.slots.resize(number + 1, Vec::new());
@@ -113,7 +113,7 @@ impl<'a> Work<'a> {
     }
 
     /// Takes over a connection that replaces another one. Its watches go on where they were.
-    pub fn resume(&mut self, conn: &mut Conn) {
+    pub(super) fn resume(&mut self, conn: &mut Conn) {
         for slot in &mut self.slots[conn.number()] {
             *slot = Slot { watched: slot.watched, ..Slot::default() };
         }
@@ -124,21 +124,21 @@ impl<'a> Work<'a> {
         }
     }
 
-    pub fn rest(&mut self, conn: &Conn) {
+    pub(super) fn rest(&mut self, conn: &Conn) {
         self.idle.extend((0..conn.slots()).map(|slot| (conn.number(), slot)));
     }
 
-    pub fn is_watcher(&self, conn: usize) -> bool {
+    pub(crate) fn is_watcher(&self, conn: usize) -> bool {
         conn >= share(usize::from(self.config.conns), self.thread)
     }
 
-    pub fn is_exhausted(&self) -> bool {
+    pub(crate) fn is_exhausted(&self) -> bool {
         let total = self.config.total();
         total.is_some_and(|total| self.issued >= share(total as usize, self.thread) as u64)
     }
 
     /// Abandons the unfinished range streams. Counts only the errors that they have shown so far.
-    pub fn abandon_streams(&mut self) {
+    pub(crate) fn abandon_streams(&mut self) {
         for what in self.slots.iter().flatten().filter_map(|slot| slot.listing.error) {
             self.tally.fail(what);
         }
@@ -153,7 +153,7 @@ impl<'a> Work<'a> {
     }
 
     /// Sends the slot's next request. `due` is the time at which it should have been sent.
-    pub fn issue(&mut self, conn: &mut Conn, slot: usize, due: u64) {
+    pub(super) fn issue(&mut self, conn: &mut Conn, slot: usize, due: u64) {
         if self.over || self.is_exhausted() || conn.is_closed() {
             return;
         }

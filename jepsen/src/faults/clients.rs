@@ -55,7 +55,7 @@ struct Shared {
 }
 
 impl Clients {
-    pub fn start(setting: Setting, workloads: Vec<Workload>) -> Result<Clients, String> {
+    pub(crate) fn start(setting: Setting, workloads: Vec<Workload>) -> Result<Clients, String> {
         let ((stop, stopped), (end, ended)) = (oneshot::channel(), oneshot::channel());
         let runtime = super::event_loop()?;
         std::thread::spawn(move || {
@@ -69,7 +69,7 @@ impl Clients {
 
     /// Ends the operation history, with the final reads if the cluster serves. Returns the
     /// operations. The error is an unexplained "compacted" refusal, or the step that timed out.
-    pub async fn finish(self, is_serving: bool) -> (Vec<Operation>, Result<(), String>) {
+    pub(crate) async fn finish(self, is_serving: bool) -> (Vec<Operation>, Result<(), String>) {
         // If sending fails, the clients have panicked, and the next line reports that.
         let _ = self.stop.send(is_serving);
         self.ended.await.expect("the clients do not panic")

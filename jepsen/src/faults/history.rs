@@ -13,17 +13,17 @@ use std::time::Duration;
 
 /// The key prefixes of the workloads.
 pub(super) mod area {
-    pub const REGISTERS: &str = "register/";
-    pub const LISTS: &str = "list/";
-    pub const SETS: &str = "set/";
-    pub const WATCHED: &str = "watched/";
-    pub const LEASED: &str = "leased/";
-    pub const LOCKS: &str = "lock/";
-    pub const LOCK_QUEUE: &str = "lock/queue";
-    pub const COUNTER: &str = "lock/counter";
-    pub const SERIALIZABLE: &str = "serializable/";
-    pub const PODS: &str = "pod/";
-    pub const LEDGER: &str = "ledger/";
+    pub(crate) const REGISTERS: &str = "register/";
+    pub(crate) const LISTS: &str = "list/";
+    pub(crate) const SETS: &str = "set/";
+    pub(crate) const WATCHED: &str = "watched/";
+    pub(crate) const LEASED: &str = "leased/";
+    pub(crate) const LOCKS: &str = "lock/";
+    pub(crate) const LOCK_QUEUE: &str = "lock/queue";
+    pub(crate) const COUNTER: &str = "lock/counter";
+    pub(crate) const SERIALIZABLE: &str = "serializable/";
+    pub(crate) const PODS: &str = "pod/";
+    pub(crate) const LEDGER: &str = "ledger/";
 }
 
 /// One request of a client, with its outcome. Times count from the beginning of the round.
@@ -136,24 +136,24 @@ pub(crate) struct Version {
 }
 
 impl Operation {
-    pub fn answer(&self) -> Option<&Answer> {
+    pub(crate) fn answer(&self) -> Option<&Answer> {
         match &self.outcome {
             Outcome::Answered(answer) => Some(answer),
             Outcome::Refused(_) | Outcome::Unknown(_) => None,
         }
     }
 
-    pub fn txn(&self) -> Option<&Txn> {
+    pub(crate) fn txn(&self) -> Option<&Txn> {
         if let Call::Txn(txn) = &self.call { Some(txn) } else { None }
     }
 
     /// The writes that were asked for, whatever the outcome is.
-    pub fn writes(&self) -> &[(String, Option<String>)] {
+    pub(crate) fn writes(&self) -> &[(String, Option<String>)] {
         self.txn().map_or(&[], |txn| &txn.writes)
     }
 
     /// Whether the outcome proves that nothing was written.
-    pub fn has_failed(&self) -> bool {
+    pub(crate) fn has_failed(&self) -> bool {
         match &self.outcome {
             Outcome::Answered(answer) => answer.has_missed,
             Outcome::Refused(_) => true,
@@ -162,7 +162,7 @@ impl Operation {
     }
 
     /// Whether the call must see all writes that were acknowledged before it began.
-    pub fn is_linearizable(&self) -> bool {
+    pub(crate) fn is_linearizable(&self) -> bool {
         matches!(
             self.call,
             Call::Get { .. }
@@ -171,7 +171,7 @@ impl Operation {
         )
     }
 
-    pub fn reads(&self, key: &str) -> bool {
+    pub(crate) fn reads(&self, key: &str) -> bool {
         match &self.call {
             Call::Get { key: own } => own == key,
             Call::List { prefix, .. } => key.starts_with(prefix),
@@ -182,21 +182,21 @@ impl Operation {
 }
 
 impl Answer {
-    pub fn pair(&self, key: &str) -> Option<&Version> {
+    pub(crate) fn pair(&self, key: &str) -> Option<&Version> {
         self.seen.iter().find(|pair| pair.key == key)
     }
 
-    pub fn value(&self, key: &str) -> Option<&str> {
+    pub(crate) fn value(&self, key: &str) -> Option<&str> {
         self.pair(key)?.value.as_deref()
     }
 }
 
 impl Txn {
-    pub fn put(key: String, value: String) -> Txn {
+    pub(crate) fn put(key: String, value: String) -> Txn {
         Txn { writes: vec![(key, Some(value))], ..Txn::default() }
     }
 
-    pub fn delete(key: String) -> Txn {
+    pub(crate) fn delete(key: String) -> Txn {
         Txn { writes: vec![(key, None)], ..Txn::default() }
     }
 }

@@ -48,7 +48,7 @@ pub(super) struct Injector<'a> {
 }
 
 impl<'a> Injector<'a> {
-    pub fn new(testbed: Testbed<'a>, dice: Dice) -> Injector<'a> {
+    pub(super) fn new(testbed: Testbed<'a>, dice: Dice) -> Injector<'a> {
         let (episode, injected) = (Vec::new(), Vec::new());
         Injector {
             testbed,
@@ -64,7 +64,7 @@ impl<'a> Injector<'a> {
 
     /// Injects faults one after the other, and keeps them for a while. Each fault that has happened
     /// is added to `happened`. A restore is left to the caller.
-    pub async fn inject(
+    pub(super) async fn inject(
         &mut self,
         faults: &[Fault],
         happened: &mut Vec<Fault>,
@@ -98,7 +98,7 @@ impl<'a> Injector<'a> {
     }
 
     /// Ends all faults, and waits until every member serves.
-    pub async fn heal(&mut self) -> Result<(), String> {
+    pub(super) async fn heal(&mut self) -> Result<(), String> {
         self.check_alive()?;
         self.correct_mistake()?;
         self.testbed.heal()?;
@@ -124,12 +124,12 @@ impl<'a> Injector<'a> {
     }
 
     /// Records a fault that lasts until [`Injector::end_notes`].
-    pub fn note(&mut self, fault: Fault, begin: Duration, text: String) {
+    pub(super) fn note(&mut self, fault: Fault, begin: Duration, text: String) {
         let (kind, end) = (name(&fault), Duration::MAX);
         self.injected.push(holdfast_report::Fault { begin, end, kind, text });
     }
 
-    pub fn end_notes(&mut self) {
+    pub(super) fn end_notes(&mut self) {
         let now = self.testbed.observer.now();
         self.injected.iter_mut().for_each(|fault| fault.end = fault.end.min(now));
     }
@@ -232,12 +232,12 @@ impl<'a> Injector<'a> {
     }
 
     /// Waits for a random time below `longest`.
-    pub async fn rest(&mut self, longest: Duration) -> Result<(), String> {
+    pub(super) async fn rest(&mut self, longest: Duration) -> Result<(), String> {
         sleep(self.dice.within(longest)).await;
         self.check_alive()
     }
 
-    pub fn check_alive(&mut self) -> Result<(), String> {
+    pub(super) fn check_alive(&mut self) -> Result<(), String> {
         for at in 0..self.testbed.plan.members {
             let Some(status) = self.testbed.cluster.exit_status(at) else { continue };
             self.testbed.kill(&[at]);

@@ -27,7 +27,7 @@ pub(crate) struct Endpoints {
 
 impl Endpoints {
     /// Connects to a member. `None` if that does not succeed soon.
-    pub async fn connect(&self, at: usize) -> Option<Channel> {
+    pub(crate) async fn connect(&self, at: usize) -> Option<Channel> {
         let channel = open_channel(self.addresses[at], self.tls.clone());
         timeout(Duration::from_millis(500), channel).await.ok()?.ok()
     }
@@ -51,7 +51,7 @@ struct Seen {
 }
 
 impl Observer {
-    pub fn new(members: usize) -> Observer {
+    pub(crate) fn new(members: usize) -> Observer {
         let member = |at| Member { name: format!("m{}", at + 1), roles: Vec::new() };
         let (imposed, served) = (vec![None; members], Vec::new());
         let seen =
@@ -59,45 +59,45 @@ impl Observer {
         Observer { began: Instant::now(), seen: Arc::new(Mutex::new(seen)) }
     }
 
-    pub fn now(&self) -> Duration {
+    pub(crate) fn now(&self) -> Duration {
         self.began.elapsed()
     }
 
     /// Records that a member is down or paused, or with `None` that it runs again.
-    pub fn impose(&self, at: usize, role: Option<Role>) {
+    pub(crate) fn impose(&self, at: usize, role: Option<Role>) {
         let mut seen = self.seen();
         if std::mem::replace(&mut seen.imposed[at], role) != role {
             seen.members[at].observe(self.now(), role.unwrap_or(Role::Unknown), None);
         }
     }
 
-    pub fn is_down(&self, at: usize) -> bool {
+    pub(crate) fn is_down(&self, at: usize) -> bool {
         self.seen().imposed[at] == Some(Role::Down)
     }
 
     /// Records that a compaction is about to be sent.
-    pub fn compacts(&self, revision: i64) {
+    pub(crate) fn compacts(&self, revision: i64) {
         let mut seen = self.seen();
         seen.compacted = seen.compacted.max(revision);
     }
 
-    pub fn may_be_compacted(&self, revision: i64) -> bool {
+    pub(crate) fn may_be_compacted(&self, revision: i64) -> bool {
         revision < self.seen().compacted
     }
 
-    pub fn members(&self) -> Vec<Member> {
+    pub(crate) fn members(&self) -> Vec<Member> {
         self.seen().members.clone()
     }
 
     /// The longest gap between acknowledged probes within `from..to`.
-    pub fn longest_gap(&self, from: Duration, to: Duration) -> Duration {
+    pub(crate) fn longest_gap(&self, from: Duration, to: Duration) -> Duration {
         let served = self.seen().served.clone().into_iter().filter(|at| (from..to).contains(at));
         let moments = Vec::from_iter([from].into_iter().chain(served).chain([to]));
         moments.windows(2).map(|pair| pair[1].saturating_sub(pair[0])).max().unwrap_or_default()
     }
 
     /// Sends a probe and a request for the status to one member ten times a second, for ever.
-    pub async fn observe(self, endpoints: Endpoints, at: usize) {
+    pub(crate) async fn observe(self, endpoints: Endpoints, at: usize) {
         const INTERVAL: Duration = Duration::from_millis(100);
         sleep(INTERVAL * at as u32 / endpoints.addresses.len() as u32).await;
         let (mut calls, mut channel) = (JoinSet::new(), None);

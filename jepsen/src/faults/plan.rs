@@ -44,7 +44,7 @@ pub(super) struct Possible {
 }
 
 impl Plan {
-    pub fn new(seed: u64, options: &Options, possible: &Possible) -> Plan {
+    pub(super) fn new(seed: u64, options: &Options, possible: &Possible) -> Plan {
         let mut dice = Dice::new(seed);
         let members = options.members[dice.below(options.members.len() as u64) as usize].into();
         let (has_tls, is_holdfast) = (dice.once_in(2), possible.side == Side::Holdfast);
@@ -91,20 +91,20 @@ impl Plan {
         }
     }
 
-    pub fn has(&self, fault: Fault) -> bool {
+    pub(super) fn has(&self, fault: Fault) -> bool {
         self.faults.contains(&fault)
     }
 
-    pub fn has_power_cuts(&self) -> bool {
+    pub(crate) fn has_power_cuts(&self) -> bool {
         self.faults.iter().any(|fault| fault.cuts_power())
     }
 
     /// Whether the members write their logs with threads instead of io_uring.
-    pub fn has_thread_pool(&self) -> bool {
+    pub(crate) fn has_thread_pool(&self) -> bool {
         self.has_disk_filter() || (self.has_power_cuts() && Dice::new(self.seed).fork(2).once_in(2))
     }
 
-    pub fn has_disk_filter(&self) -> bool {
+    pub(crate) fn has_disk_filter(&self) -> bool {
         self.has(Fault::SlowDisk) || self.has(Fault::FullDisk)
     }
 }

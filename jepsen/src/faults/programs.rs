@@ -66,12 +66,12 @@ impl Program {
         Ok(Program { path, side: if is_holdfast { Side::Holdfast } else { Side::Etcd }, help })
     }
 
-    pub fn knows(&self, flag: &str) -> bool {
+    pub(super) fn knows(&self, flag: &str) -> bool {
         self.help.contains(flag)
     }
 
     /// The command that runs `etcdutl`, or Holdfast's equivalent.
-    pub fn util(&self) -> Command {
+    pub(super) fn util(&self) -> Command {
         if self.side == Side::Etcd {
             return Command::new(self.path.with_file_name("etcdutl"));
         }
@@ -83,7 +83,7 @@ impl Program {
 
 impl Programs {
     /// `scratch` is a folder that lasts as long as the run.
-    pub fn prepare(options: &Options, scratch: &Path) -> Result<Programs, String> {
+    pub(super) fn prepare(options: &Options, scratch: &Path) -> Result<Programs, String> {
         let present = options.binary.clone().map_or_else(|| build(Path::new(WORKSPACE)), Ok)?;
         let present = Program::at(&present, scratch)?;
         let earlier = match &options.earlier_commit {

@@ -44,7 +44,7 @@ pub(crate) struct Record {
 
 impl Record {
     /// Lets all checkers judge each operation history.
-    pub fn run_checkers(&mut self) {
+    pub(crate) fn run_checkers(&mut self) {
         for history in &self.histories {
             for checker in CHECKERS {
                 let verdict = (checker.check)(history);
@@ -57,7 +57,7 @@ impl Record {
     }
 
     /// The given faults that no episode has injected.
-    pub fn missed(&self, faults: &[Fault]) -> impl Iterator<Item = Fault> {
+    pub(crate) fn missed(&self, faults: &[Fault]) -> impl Iterator<Item = Fault> {
         let has_happened = |fault: &Fault| self.episodes.iter().any(|is| is.faults.contains(fault));
         faults.iter().copied().filter(move |fault| !has_happened(fault))
     }

@@ -82,7 +82,7 @@ impl Language {
 
 impl StockClient {
     /// Returns when the client works. `tls` is the folder of the certificates.
-    pub fn start(
+    pub(super) fn start(
         (language, words): (Language, &[OsString]),
         urls: &[String],
         tls: &Path,
@@ -105,11 +105,11 @@ impl StockClient {
     }
 
     /// Lets the client begin no further call.
-    pub fn stop(&mut self) {
+    pub(super) fn stop(&mut self) {
         drop(self.child.stdin.take());
     }
 
-    pub fn finish(mut self) -> Result<(Language, Counts), String> {
+    pub(super) fn finish(mut self) -> Result<(Language, Counts), String> {
         let (line, language) = (self.line(), self.language);
         let counts = Counts::parse(&line);
         Ok((language, counts.ok_or(format!("the {language:?} client has ended with {line:?}"))?))

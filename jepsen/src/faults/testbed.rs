@@ -93,7 +93,7 @@ pub(super) struct Testbed<'a> {
 impl<'a> Testbed<'a> {
     /// Prepares the members, but starts none. With network namespaces, the calling thread leaves
     /// the host's namespace for good. With late mounts or power cuts, it also leaves the host's mounts.
-    pub fn new(
+    pub(super) fn new(
         plan: &'a Plan,
         programs: &'a Programs,
         folder: &Path,
@@ -147,15 +147,15 @@ impl<'a> Testbed<'a> {
     }
 
     /// The archive of a round whose members go back to the earlier program.
-    pub fn archive(&self) -> Option<PathBuf> {
+    pub(super) fn archive(&self) -> Option<PathBuf> {
         self.plan.goes_back.then(|| self.cluster.layout.dir.join("archive"))
     }
 
-    pub fn peer_url(&self, at: usize) -> String {
+    pub(super) fn peer_url(&self, at: usize) -> String {
         self.url(at, self.cluster.layout.ports[at].1)
     }
 
-    pub fn stock_clients(&self) -> Result<Vec<StockClient>, String> {
+    pub(crate) fn stock_clients(&self) -> Result<Vec<StockClient>, String> {
         let layout = &self.cluster.layout;
         let urls =
             Vec::from_iter((0..self.plan.members).map(|at| self.url(at, layout.ports[at].0)));
@@ -165,7 +165,7 @@ impl<'a> Testbed<'a> {
     }
 
     /// The flags that name a member and its cluster. `snapshot restore` takes the same flags.
-    pub fn identity(&self, at: usize) -> Vec<String> {
+    pub(super) fn identity(&self, at: usize) -> Vec<String> {
         let layout = &self.cluster.layout;
         let entry = |at| format!("{}={}", layout.name(at), self.peer_url(at));
         let all = Vec::from_iter((0..self.plan.members).map(entry)).join(",");
@@ -180,7 +180,7 @@ impl<'a> Testbed<'a> {
     }
 
     /// Starts a member, unless it has a process.
-    pub fn start(&mut self, at: usize) -> Result<(), String> {
+    pub(super) fn start(&mut self, at: usize) -> Result<(), String> {
         if self.cluster.process(at).is_some() {
             return Ok(());
         }
@@ -212,7 +212,7 @@ impl<'a> Testbed<'a> {
     }
 
     /// Kills those of these members that have a process.
-    pub fn kill(&mut self, members: &[usize]) {
+    pub(super) fn kill(&mut self, members: &[usize]) {
         self.cluster.kill_together(members);
         for at in members {
             if let Network::Proxy(proxy, _) = &mut self.network {
@@ -223,13 +223,13 @@ impl<'a> Testbed<'a> {
     }
 
     /// Stops or continues a member, if it has a process.
-    pub fn set_paused(&self, at: usize, is_paused: bool) {
+    pub(super) fn set_paused(&self, at: usize, is_paused: bool) {
         if self.cluster.signal(at, if is_paused { Signal::STOP } else { Signal::CONT }).is_ok() {
             self.observer.impose(at, is_paused.then_some(Role::Paused));
         }
     }
 
-    pub fn change_links(&mut self, change: impl FnOnce(&mut Links)) -> Result<(), String> {
+    pub(crate) fn change_links(&mut self, change: impl FnOnce(&mut Links)) -> Result<(), String> {
         change(&mut self.links);
         match &mut self.network {
             Network::Proxy(proxy, _) => proxy.set(&self.links),
@@ -238,12 +238,12 @@ impl<'a> Testbed<'a> {
         Ok(())
     }
 
-    pub fn shift_clock(&self, at: usize, seconds: i64) -> Result<(), String> {
+    pub(crate) fn shift_clock(&self, at: usize, seconds: i64) -> Result<(), String> {
         clock::shift(&self.clock_file(at), seconds)
     }
 
     /// Ends all faults of the network, the disks and the clocks, and all pauses.
-    pub fn heal(&mut self) -> Result<(), String> {
+    pub(super) fn heal(&mut self) -> Result<(), String> {
         self.change_links(|links| *links = Links::default())?;
         (0..self.plan.members).try_for_each(|at| {
             self.members[at].disk.set(Condition::Healthy);

@@ -25,13 +25,13 @@ pub(super) struct Expected {
 }
 
 impl Expected {
-    pub fn acknowledge(&mut self, put: Pair) {
+    pub(super) fn acknowledge(&mut self, put: Pair) {
         self.puts.push(put);
         self.least = self.puts.len();
     }
 
     /// Checks the pairs that a client has read. Every later read must also show these pairs.
-    pub fn check_read(&mut self, found: &[Pair]) -> Result<(), String> {
+    pub(super) fn check_read(&mut self, found: &[Pair]) -> Result<(), String> {
         let right = found.iter().zip(&self.puts).take_while(|(found, put)| found == put).count();
         let (count, least, most) = (found.len(), self.least, self.puts.len());
         if right < count || count < least {

@@ -49,7 +49,7 @@ struct Members {
 }
 
 impl<'a> Site<'a> {
-    pub fn new(
+    pub(super) fn new(
         procedure: &'a Procedure,
         side: Side,
         program: &Path,
@@ -60,7 +60,7 @@ impl<'a> Site<'a> {
         Ok(Site { procedure, side, members, flags, saved, lacks_tool: false })
     }
 
-    pub fn run(mut self) -> Result<(), Failure> {
+    pub(super) fn run(mut self) -> Result<(), Failure> {
         for (step, (_, what)) in self.procedure.steps.iter().enumerate() {
             self.take(what).map_err(|why| Failure { step, why, lacks_tool: self.lacks_tool })?;
         }

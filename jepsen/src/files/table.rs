@@ -30,7 +30,7 @@ pub(super) enum Step {
 }
 
 impl Procedure {
-    pub fn is_named(&self, part: &str) -> bool {
+    pub(super) fn is_named(&self, part: &str) -> bool {
         self.name.contains(part)
     }
 }

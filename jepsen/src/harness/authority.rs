@@ -60,7 +60,7 @@ impl Authority {
     }
 
     /// Like [`Authority::make`], but `name` is the organization, and there is no common name.
-    pub fn make_without_common_name(
+    pub(crate) fn make_without_common_name(
         &self,
         name: &str,
         hosts: &[&str],

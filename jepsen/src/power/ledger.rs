@@ -36,12 +36,12 @@ pub(super) struct Writes {
 }
 
 impl Ledger {
-    pub fn writes(&self) -> MutexGuard<'_, Writes> {
+    pub(super) fn writes(&self) -> MutexGuard<'_, Writes> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Writes to these members until the result is dropped.
-    pub fn load(&self, urls: &[String], dice: &mut Dice) -> JoinSet<()> {
+    pub(super) fn load(&self, urls: &[String], dice: &mut Dice) -> JoinSet<()> {
         let writer = |_| self.clone().write(urls.to_vec(), Dice::new(dice.any()));
         (0..WRITERS).map(writer).collect()
     }
@@ -69,7 +69,7 @@ impl Ledger {
 }
 
 impl Writes {
-    pub fn puts(&self) -> usize {
+    pub(super) fn puts(&self) -> usize {
         self.revisions.len()
     }
 
@@ -83,7 +83,7 @@ impl Writes {
     }
 
     /// Compares all pairs of a member with the writes.
-    pub fn check(&self, pairs: &[KeyValue]) -> Result<(), String> {
+    pub(super) fn check(&self, pairs: &[KeyValue]) -> Result<(), String> {
         if let Some(revision) = self.reused {
             return Err(format!("two puts were acknowledged with revision {revision}"));
         }

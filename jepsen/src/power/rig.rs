@@ -49,7 +49,7 @@ pub(super) struct Counts {
 }
 
 impl Counts {
-    pub fn add(&mut self, other: Counts) {
+    pub(super) fn add(&mut self, other: Counts) {
         self.cuts += other.cuts;
         self.hits += other.hits;
         self.lost_sectors += other.lost_sectors;
@@ -73,7 +73,7 @@ pub(super) struct Rig<'a> {
 }
 
 impl<'a> Rig<'a> {
-    pub fn new(
+    pub(super) fn new(
         plan: Plan,
         options: &'a Options,
         folder: &Path,
@@ -97,26 +97,26 @@ impl<'a> Rig<'a> {
         })
     }
 
-    pub fn counts(&self) -> Counts {
+    pub(super) fn counts(&self) -> Counts {
         let lost_sectors = self.volumes.iter().map(|volume| volume.lost_sectors).sum();
         Counts { lost_sectors, puts: self.counts.puts + self.puts() as u64, ..self.counts }
     }
 
-    pub fn members(&self) -> Vec<usize> {
+    pub(super) fn members(&self) -> Vec<usize> {
         (0..self.cluster.size()).collect()
     }
 
     /// The member makes this folder itself, so it must also make the folder's name durable.
-    pub fn data_dir(&self, at: usize) -> PathBuf {
+    pub(super) fn data_dir(&self, at: usize) -> PathBuf {
         self.volumes[at].folder.join("data")
     }
 
-    pub fn wal_dir(&self, at: usize) -> PathBuf {
+    pub(super) fn wal_dir(&self, at: usize) -> PathBuf {
         self.volumes[at].folder.join("log")
     }
 
     /// Kills all members, and removes their files.
-    pub fn wipe(&mut self) -> Result<(), String> {
+    pub(super) fn wipe(&mut self) -> Result<(), String> {
         self.cluster.kill_together(&self.members());
         let wipe = |at| {
             [self.data_dir(at), self.wal_dir(at)].iter().try_for_each(|folder| remove(folder))?;
@@ -126,14 +126,14 @@ impl<'a> Rig<'a> {
     }
 
     /// Forgets the writes after `saved`, because the members begin again from that state.
-    pub fn rewind(&mut self, saved: &Writes) {
+    pub(super) fn rewind(&mut self, saved: &Writes) {
         self.counts.puts += (self.puts() - saved.puts()) as u64;
         self.ledger = Ledger::default();
         self.ledger.writes().clone_from(saved);
     }
 
     /// Runs a command as the process of a member, with the flag for the member's data directory.
-    pub fn start_as(&mut self, at: usize, command: &mut Command) -> Result<(), String> {
+    pub(super) fn start_as(&mut self, at: usize, command: &mut Command) -> Result<(), String> {
         self.log_starts[at] = self.cluster.layout.log_text(at).len();
         command.arg("--data-dir").arg(self.data_dir(at));
         let (cluster, is_control) = (&mut self.cluster, self.options.skip_folder_syncs);
@@ -150,7 +150,7 @@ impl<'a> Rig<'a> {
         Ok(())
     }
 
-    pub fn start_missing(&mut self) -> Result<(), String> {
+    pub(super) fn start_missing(&mut self) -> Result<(), String> {
         for at in self.members() {
             if self.cluster.process(at).is_none() {
                 self.start_as(at, &mut self.cluster.command(at))?;
@@ -160,23 +160,23 @@ impl<'a> Rig<'a> {
     }
 
     /// Whether a member has logged a text since its last start.
-    pub fn has_logged(&self, at: usize, text: &str) -> bool {
+    pub(crate) fn has_logged(&self, at: usize, text: &str) -> bool {
         let log = self.cluster.layout.log_text(at);
         log.get(self.log_starts[at]..).is_some_and(|new| new.contains(text))
     }
 
     /// Writes to all members until the result is dropped.
-    pub fn load(&mut self) -> JoinSet<()> {
+    pub(super) fn load(&mut self) -> JoinSet<()> {
         let urls = Vec::from_iter(self.members().iter().map(|at| self.cluster.client_url(*at)));
         self.ledger.load(&urls, &mut self.dice)
     }
 
-    pub fn puts(&self) -> usize {
+    pub(super) fn puts(&self) -> usize {
         self.ledger.writes().puts()
     }
 
     /// Writes until so many more puts are acknowledged.
-    pub async fn write(&mut self, puts: usize) -> Result<(), String> {
+    pub(super) async fn write(&mut self, puts: usize) -> Result<(), String> {
         let (_load, wanted, began) = (self.load(), self.puts() + puts, Instant::now());
         while self.puts() < wanted {
             self.cluster.check_alive()?;
@@ -189,7 +189,7 @@ impl<'a> Rig<'a> {
     }
 
     /// Waits until a condition holds. Returns whether it does.
-    pub async fn wait_for(&mut self, mut condition: impl FnMut(&mut Self) -> bool) -> bool {
+    pub(super) async fn wait_for(&mut self, mut condition: impl FnMut(&mut Self) -> bool) -> bool {
         let began = Instant::now();
         while !condition(self) {
             if began.elapsed() > PHASE_PATIENCE {
@@ -202,7 +202,7 @@ impl<'a> Rig<'a> {
 
     /// Cuts the power of some volumes during a random flush of the first one, or when the phase has
     /// ended. Then kills their members, and brings the power back.
-    pub async fn cut(
+    pub(super) async fn cut(
         &mut self,
         volumes: &[usize],
         has_begun: impl FnMut(&mut Self) -> bool,
@@ -229,7 +229,7 @@ impl<'a> Rig<'a> {
 
     /// Starts all members with their usual flags. Each must have all acknowledged writes and the
     /// same hash as the others, and the cluster must take writes.
-    pub async fn check(&mut self) -> Result<(), String> {
+    pub(super) async fn check(&mut self) -> Result<(), String> {
         self.start_missing()?;
         let began = Instant::now();
         loop {

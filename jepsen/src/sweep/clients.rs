@@ -45,7 +45,7 @@ pub(super) struct Clients {
 }
 
 impl Clients {
-    pub async fn connect(urls: impl Iterator<Item = String>) -> Result<Clients, String> {
+    pub(super) async fn connect(urls: impl Iterator<Item = String>) -> Result<Clients, String> {
         let channel = |url| Endpoint::from_shared(url).expect("it has an address").connect_lazy();
         let (channels, mut holders) = (Vec::from_iter(urls.map(channel)), JoinSet::new());
         for (id, channel) in (1..).zip(&channels) {
@@ -67,7 +67,7 @@ impl Clients {
         })
     }
 
-    pub async fn work(&mut self, length: Duration) {
+    pub(super) async fn work(&mut self, length: Duration) {
         self.span = [Instant::now(), Instant::now() + length];
         let mut beat = tokio::time::interval(INTERVAL / self.channels.len() as u32);
         for channel in self.channels.iter().cycle() {
@@ -80,7 +80,7 @@ impl Clients {
     }
 
     /// Call this when the slowness has ended.
-    pub async fn count(mut self) -> Result<Counts, String> {
+    pub(super) async fn count(mut self) -> Result<Counts, String> {
         let puts = self.puts.join_all().await;
         let acknowledged = puts.iter().flatten().filter(|at| **at < self.span[1]);
         let mut moments = Vec::from_iter(acknowledged.chain(&self.span));

@@ -10,13 +10,13 @@ pub(super) struct Quota(PathBuf);
 
 impl Quota {
     /// Moves a process into a new child of `parent`, which has no limit yet.
-    pub fn new(parent: &Path, pid: u32) -> io::Result<Quota> {
+    pub(super) fn new(parent: &Path, pid: u32) -> io::Result<Quota> {
         let group = Quota(parent.join(format!("sweep-{pid}")));
         fs::create_dir(&group.0)?;
         fs::write(group.0.join("cgroup.procs"), pid.to_string()).map(|()| group)
     }
 
-    pub fn set(&self, millicores: u32) -> io::Result<()> {
+    pub(super) fn set(&self, millicores: u32) -> io::Result<()> {
         // The kernel refuses a quota below 1 ms, so smaller shares need a longer period.
         let quota = (millicores * 100).max(1_000);
         let period = quota * 1_000 / millicores;

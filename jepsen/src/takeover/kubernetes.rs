@@ -42,7 +42,7 @@ pub(super) struct Kubernetes {
 
 impl Kubernetes {
     /// Starts the API server, and waits until it takes writes.
-    pub fn start(program: &Path, site: &Site) -> Result<Kubernetes, String> {
+    pub(super) fn start(program: &Path, site: &Site) -> Result<Kubernetes, String> {
         let (folder, port) = (&site.layout.dir, free_port().map_err(at(program))?);
         let mut command = Command::new(program.canonicalize().map_err(at(program))?);
         command.current_dir(folder.join("client")).args(FLAGS.split(' '));
@@ -64,7 +64,7 @@ impl Kubernetes {
         Ok(this)
     }
 
-    pub fn run(mut self, progress: &Progress) -> Result<String, String> {
+    pub(super) fn run(mut self, progress: &Progress) -> Result<String, String> {
         let mut failed = 0;
         while !progress.is_ending.load(SeqCst) {
             match self.write_and_list() {

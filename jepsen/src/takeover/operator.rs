@@ -47,7 +47,7 @@ pub(super) struct Operator {
 
 impl Operator {
     /// Waits for the etcds, and makes the users.
-    pub fn found(plan: &Plan, site: Site) -> Result<Operator, String> {
+    pub(super) fn found(plan: &Plan, site: Site) -> Result<Operator, String> {
         let skipped: &[&str] =
             if plan.goes_back { &["Switch", "With kubeadm"] } else { &["Go back"] };
         let mut terminal = Terminal::new(&site.layout.dir, site.observer.clone(), skipped)?;
@@ -68,7 +68,7 @@ impl Operator {
     }
 
     /// Performs the whole take-over. Returns its report.
-    pub fn run(&mut self) -> Result<String, String> {
+    pub(super) fn run(&mut self) -> Result<String, String> {
         let began = self.site.observer.now();
         self.terminal.run(
             "ETCDCTL_ENDPOINTS=${ETCDCTL_ENDPOINTS%%,*} holdfast ctl snapshot save before.db",
@@ -93,7 +93,7 @@ impl Operator {
     }
 
     /// Checks the cluster after the clients have stopped.
-    pub fn check_end(&mut self) -> Result<(), String> {
+    pub(super) fn check_end(&mut self) -> Result<(), String> {
         let (way, program) = if self.goes_back { ("back", "etcd") } else { ("next", "holdfast") };
         let status = self.wait_until_ready(way)?;
         if self.members.len() != 3 || self.members.values().any(|it| it["program"] != program) {

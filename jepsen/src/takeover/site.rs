@@ -56,7 +56,12 @@ pub(super) struct Member {
 
 impl Site {
     /// Starts three etcds.
-    pub fn new(plan: &Plan, holdfast: &Path, folder: &Path, flags: &str) -> Result<Site, String> {
+    pub(super) fn new(
+        plan: &Plan,
+        holdfast: &Path,
+        folder: &Path,
+        flags: &str,
+    ) -> Result<Site, String> {
         let mut layout = Layout::local(holdfast, folder, PLACES).map_err(at(holdfast))?;
         fs::create_dir(folder.join("bin")).map_err(at(folder))?;
         for (name, path) in [("bin/holdfast", holdfast), ("bin/etcd", &plan.etcd)] {
@@ -89,28 +94,28 @@ impl Site {
     }
 
     /// The value of `--initial-cluster` for the first three members.
-    pub fn founders(&self) -> String {
+    pub(super) fn founders(&self) -> String {
         [0, 1, 2].map(|place| format!("e{}={}", place + 1, self.peer_url(place))).join(",")
     }
 
-    pub fn client_url(&self, place: usize) -> String {
+    pub(super) fn client_url(&self, place: usize) -> String {
         Scheme::Https.url(self.layout.ports[place].0)
     }
 
-    pub fn client_urls(&self, places: impl Iterator<Item = usize>) -> String {
+    pub(super) fn client_urls(&self, places: impl Iterator<Item = usize>) -> String {
         Vec::from_iter(places.map(|place| self.client_url(place))).join(",")
     }
 
-    pub fn peer_url(&self, place: usize) -> String {
+    pub(super) fn peer_url(&self, place: usize) -> String {
         Scheme::Https.url(self.layout.ports[place].1)
     }
 
-    pub fn next_name(&self, program: &str) -> String {
+    pub(crate) fn next_name(&self, program: &str) -> String {
         format!("{program:.1}{}", self.names.len() + 1)
     }
 
     /// The start command of the next member, for the cases in which `ctl` prints none.
-    pub fn command(&self, program: &str, place: usize, cluster: &str) -> String {
+    pub(super) fn command(&self, program: &str, place: usize, cluster: &str) -> String {
         let (name, client, peer) =
             (self.next_name(program), self.client_url(place), self.peer_url(place));
         format!(
@@ -120,7 +125,7 @@ impl Site {
         )
     }
 
-    pub fn install(&mut self, place: usize, command: &str) -> Result<(), String> {
+    pub(super) fn install(&mut self, place: usize, command: &str) -> Result<(), String> {
         let name = self.next_name(command);
         self.names.push(name.clone());
         let command = format!("{command} --data-dir={name}");
@@ -128,7 +133,7 @@ impl Site {
         self.start(place)
     }
 
-    pub fn start(&mut self, place: usize) -> Result<(), String> {
+    pub(super) fn start(&mut self, place: usize) -> Result<(), String> {
         let member = &mut self.places[place];
         let mut command = shell(&self.layout.dir, &member.command);
         command.args(self.flags.split_whitespace()).args(&self.layout.flags);
@@ -139,16 +144,16 @@ impl Site {
         Ok(())
     }
 
-    pub fn kill(&mut self, place: usize) {
+    pub(super) fn kill(&mut self, place: usize) {
         self.places[place].process = None;
         self.observer.impose(place, Some(Role::Down));
     }
 
-    pub fn process(&self, place: usize) -> Result<&Process, String> {
+    pub(super) fn process(&self, place: usize) -> Result<&Process, String> {
         self.places[place].process.as_ref().ok_or(format!("place {place} has no member"))
     }
 
-    pub fn check_alive(&mut self, place: usize) -> Result<(), String> {
+    pub(super) fn check_alive(&mut self, place: usize) -> Result<(), String> {
         let Some(status) = self.places[place].process.as_mut().and_then(Process::ended) else {
             return Ok(());
         };
@@ -158,7 +163,7 @@ impl Site {
     }
 
     /// Looks for forbidden lines in the logs, and counts the snapshots sent between etcd and Holdfast.
-    pub fn read_logs(&self) -> Result<String, String> {
+    pub(crate) fn read_logs(&self) -> Result<String, String> {
         let logs = Vec::from_iter(self.names.iter().map(|name| (name, self.log(name))));
         for (name, log) in &logs {
             if let Some(line) = log

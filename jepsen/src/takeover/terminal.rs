@@ -29,7 +29,11 @@ pub(super) struct Terminal {
 
 impl Terminal {
     /// `skipped` has the headings of the manual that this run does not follow.
-    pub fn new(folder: &Path, observer: Observer, skipped: &[&str]) -> Result<Terminal, String> {
+    pub(super) fn new(
+        folder: &Path,
+        observer: Observer,
+        skipped: &[&str],
+    ) -> Result<Terminal, String> {
         let manual = fs::read_to_string(MANUAL).map_err(at(Path::new(MANUAL)))?;
         let sections = manual
             .split("\n## ")
@@ -48,15 +52,15 @@ impl Terminal {
         })
     }
 
-    pub fn ctl(&mut self, words: &str) -> Result<String, String> {
+    pub(super) fn ctl(&mut self, words: &str) -> Result<String, String> {
         self.run(&format!("holdfast ctl {words}"))
     }
 
-    pub fn run(&mut self, line: &str) -> Result<String, String> {
+    pub(super) fn run(&mut self, line: &str) -> Result<String, String> {
         self.begin(line).and_then(|process| self.end(line, process))
     }
 
-    pub fn begin(&self, line: &str) -> Result<Process, String> {
+    pub(super) fn begin(&self, line: &str) -> Result<Process, String> {
         self.note(&format!("$ {line}"));
         let output = self.folder.join("output.txt");
         fs::write(&output, "").map_err(at(&output))?;
@@ -65,7 +69,7 @@ impl Terminal {
     }
 
     /// Waits for a command, and returns its output.
-    pub fn end(&mut self, line: &str, mut process: Process) -> Result<String, String> {
+    pub(super) fn end(&mut self, line: &str, mut process: Process) -> Result<String, String> {
         let status = process.wait(PATIENCE);
         let output =
             fs::read_to_string(self.folder.join("output.txt")).map_err(at(&self.folder))?;
@@ -77,7 +81,7 @@ impl Terminal {
         Ok(output)
     }
 
-    pub fn note(&self, text: &str) {
+    pub(super) fn note(&self, text: &str) {
         // Write errors are ignored: no verdict depends on the transcript.
         let _ = writeln!(&self.transcript, "[{:.2?}] {text}", self.observer.now());
     }

@@ -57,7 +57,7 @@ pub(super) struct Events {
 }
 
 impl Progress {
-    pub fn new(has_kubernetes: bool) -> Progress {
+    pub(super) fn new(has_kubernetes: bool) -> Progress {
         let needed = if has_kubernetes { 0 } else { i64::MAX }.into();
         Progress { is_ending: false.into(), has_failed: false.into(), needed }
     }
@@ -65,7 +65,10 @@ impl Progress {
 
 impl<'a> Visitor<'a> {
     /// Grants the lease.
-    pub async fn new(setting: Setting, progress: &'a Progress) -> Result<Visitor<'a>, String> {
+    pub(super) async fn new(
+        setting: Setting,
+        progress: &'a Progress,
+    ) -> Result<Visitor<'a>, String> {
         let channel = crate::harness::open_channel(
             setting.endpoints.addresses[0],
             setting.endpoints.tls.clone(),
@@ -76,7 +79,7 @@ impl<'a> Visitor<'a> {
         Ok(Visitor { setting, progress, events: Events::default(), compacted: 0, last: None })
     }
 
-    pub async fn run(mut self) -> Result<Events, String> {
+    pub(super) async fn run(mut self) -> Result<Events, String> {
         let (mut place, mut end) = (0, Instant::now() + PATIENCE);
         while self.last.is_none_or(|last| self.events.revision() < last) {
             if !self.progress.is_ending.load(SeqCst) {
@@ -157,7 +160,7 @@ impl Events {
     }
 
     /// Checks that each acknowledged write has appeared as an event (law 2).
-    pub fn check(&self, history: &[Operation]) -> Result<String, String> {
+    pub(super) fn check(&self, history: &[Operation]) -> Result<String, String> {
         let writes = history.iter().filter_map(Operation::answer).flat_map(|it| &it.written);
         for write in writes.clone() {
             let (key, value) =

@@ -18,7 +18,7 @@ use super::differences::rules;
 use crate::harness::{Cluster, Folder, Side};
 
 /// A server, and the program that restores snapshots for it.
-pub struct Target {
+pub(super) struct Target {
     pub side: Side,
     pub server: PathBuf,
     /// The program and its first arguments, before `snapshot restore`.
@@ -30,7 +30,7 @@ pub struct Target {
 ///
 /// # Errors
 /// The snapshot cannot be taken or restored, or a server does not answer.
-pub async fn compare(
+pub(super) async fn compare(
     holdfast: &Path,
     source: &mut ClusterClient,
     target: &Target,
@@ -64,7 +64,7 @@ pub async fn compare(
 }
 
 /// Disables authentication, so that everything can be read. Returns whether that was possible.
-pub async fn open(side: &mut ClusterClient) -> bool {
+pub(super) async fn open(side: &mut ClusterClient) -> bool {
     if side.ask("KV.Range", "key:\"a\"").await.is_ok() {
         return true;
     }

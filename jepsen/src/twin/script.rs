@@ -14,7 +14,7 @@
 //!
 //! Law: a script that is written as text is parsed back into the same script.
 
-pub mod step;
+pub(crate) mod step;
 
 use std::fmt::Write;
 use std::path::Path;

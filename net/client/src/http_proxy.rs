@@ -89,7 +89,7 @@ pub fn is_loopback(host: &str) -> bool {
     host == "localhost" || ip(host).is_some_and(|address| address.to_canonical().is_loopback())
 }
 
-pub fn in_network(host: &str, network: &str, bits: &str) -> bool {
+pub(crate) fn in_network(host: &str, network: &str, bits: &str) -> bool {
     let common = match (ip(network), ip(host)) {
         (Some(IpAddr::V4(a)), Some(IpAddr::V4(b))) => (a.to_bits() ^ b.to_bits()).leading_zeros(),
         (Some(IpAddr::V6(a)), Some(IpAddr::V6(b))) => (a.to_bits() ^ b.to_bits()).leading_zeros(),

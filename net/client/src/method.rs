@@ -17,7 +17,7 @@ pub fn is_repeatable(path: &str) -> bool {
 }
 
 /// Whether the server should end a stream of this method when its member has no leader.
-pub fn needs_leader(path: &str) -> bool {
+pub(crate) fn needs_leader(path: &str) -> bool {
     [WATCH.path, LEASE_KEEP_ALIVE.path].contains(&path)
 }
 

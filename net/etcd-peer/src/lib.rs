@@ -13,7 +13,6 @@
 //! rules by which etcd applies a command (`core/src/takeover/release.rs`).
 //!
 //! The crate is internal: any release may change it.
-#![doc(hidden)]
 
 use holdfast_core::store::{Cause, FaultKind};
 

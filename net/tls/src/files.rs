@@ -50,7 +50,7 @@ impl Stamp {
     }
 
     /// Whether the file may change again without its stamp showing it.
-    pub fn is_fresh(&self) -> bool {
+    pub(crate) fn is_fresh(&self) -> bool {
         let changed = Duration::from_secs(u64::try_from(self.changed.0).unwrap_or(0));
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         self.file.is_some() && now.saturating_sub(changed) <= SETTLED
@@ -58,7 +58,7 @@ impl Stamp {
 }
 
 /// The stamps of all files that the options name, in a fixed order.
-pub fn stamps(options: &TlsOptions) -> Vec<Stamp> {
+pub(crate) fn stamps(options: &TlsOptions) -> Vec<Stamp> {
     let pairs = options.own.iter().chain(&options.outgoing);
     let pairs = pairs.flat_map(|pair| [&pair.certificate, &pair.key]);
     pairs.chain(&options.trusted_ca).chain(&options.revoked).map(|path| Stamp::of(path)).collect()
@@ -201,7 +201,7 @@ pub(crate) struct Revoked {
 
 impl Revoked {
     /// Collects the serial numbers of these revocation lists.
-    pub fn of(lists: Vec<Vec<u8>>, flag: &str) -> Result<Revoked, Cause> {
+    pub(crate) fn of(lists: Vec<Vec<u8>>, flag: &str) -> Result<Revoked, Cause> {
         let (serials, damage) = all_serials(&lists, flag);
         damage.map(|()| Revoked { serials: Arc::new(serials), lists, has_more: false })
     }
@@ -213,7 +213,7 @@ impl Revoked {
     /// # Errors
     /// The file is unreadable or damaged; the error names it and its flag (law 2). No revocation is
     /// lifted then.
-    pub fn read(&mut self, path: &Path, flag: &str) -> Result<(), Cause> {
+    pub(crate) fn read(&mut self, path: &Path, flag: &str) -> Result<(), Cause> {
         let (lists, damage) = lists(path, flag)?;
         if lists == self.lists && !self.has_more {
             return damage;
@@ -290,7 +290,7 @@ fn bytes_at(path: &Path, place: &str) -> Result<Vec<u8>, Cause> {
 ///
 /// # Errors
 /// None is found.
-pub fn of_the_system() -> Result<Vec<CertificateDer<'static>>, Cause> {
+pub(crate) fn of_the_system() -> Result<Vec<CertificateDer<'static>>, Cause> {
     // Damaged certificates are skipped.
     let read = |path: PathBuf| certificates(&path, "").unwrap_or_default();
     let named = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);

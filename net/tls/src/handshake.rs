@@ -60,12 +60,12 @@ pub(crate) struct Handshake {
 }
 
 impl Handshake {
-    pub fn new(credentials: &Arc<Credentials>, role: Role) -> Handshake {
+    pub(crate) fn new(credentials: &Arc<Credentials>, role: Role) -> Handshake {
         Handshake { credentials: credentials.clone(), role, connection: None, cutoff: None }
     }
 
     /// Makes the handshake. `first` holds the bytes that were already read from `stream`.
-    pub async fn make<R: Runtime>(
+    pub(crate) async fn make<R: Runtime>(
         &mut self,
         runtime: &R,
         stream: &mut R::Stream,
@@ -103,7 +103,7 @@ impl Handshake {
     }
 
     /// Wraps `io` with this handshake's TLS session. `None` before the first step.
-    pub fn on<IO>(self, io: IO) -> Option<TlsStream<IO>> {
+    pub(crate) fn on<IO>(self, io: IO) -> Option<TlsStream<IO>> {
         self.connection.map(|connection| TlsStream::new(io, connection).until(self.cutoff))
     }
 }
@@ -198,7 +198,7 @@ fn feed(connection: &mut Connection, mut came: &[u8]) -> Result<(), Error> {
 pub(crate) const NOT_TLS: &str = "tls: first record does not look like a TLS handshake";
 
 /// Go's text for a common error, since people search for that text. Other errors keep the text of rustls.
-pub fn in_go_s_words(error: &Error, connection: &Connection, is_first: bool) -> String {
+pub(crate) fn in_go_s_words(error: &Error, connection: &Connection, is_first: bool) -> String {
     match error {
         Error::InvalidMessage(_) if is_first => NOT_TLS.to_owned(),
         Error::NoCertificatesPresented => "tls: client didn't provide a certificate".to_owned(),

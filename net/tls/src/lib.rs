@@ -29,9 +29,9 @@ mod handshake;
 pub mod keys;
 pub mod names;
 pub mod pem;
-pub mod remote;
+mod remote;
 mod revocation;
-pub mod selfsigned;
+mod selfsigned;
 pub mod suites;
 pub mod verify;
 mod x509;
@@ -56,7 +56,7 @@ use verify::Trusted;
 pub use x509::fuzz_certificates;
 
 /// How often a thread checks the files, whether or not anybody connects.
-pub const WATCH_EVERY: Duration = Duration::from_secs(10);
+pub(crate) const WATCH_EVERY: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {

@@ -44,7 +44,7 @@ impl Names {
 }
 
 /// Strips a serial number's leading zeros. DER adds one to keep some numbers positive.
-pub fn without_zeros(serial: &[u8]) -> &[u8] {
+pub(crate) fn without_zeros(serial: &[u8]) -> &[u8] {
     let zeros = serial.iter().take_while(|byte| **byte == 0).count();
     &serial[zeros..]
 }

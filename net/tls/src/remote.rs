@@ -24,14 +24,14 @@ use crate::names::Names;
 const ONLY_FIRST_NAME: &str =
     "; without the feature `dns`, only the first PTR record of an address counts";
 
-pub trait Resolver {
+pub(crate) trait Resolver {
     fn names_of(&self, address: IpAddr) -> Vec<String>;
 
     fn addresses_of(&self, name: &str) -> Vec<IpAddr>;
 }
 
 /// The system's hosts file and name servers.
-pub struct System;
+pub(crate) struct System;
 
 impl Resolver for System {
     fn names_of(&self, address: IpAddr) -> Vec<String> {
@@ -87,7 +87,11 @@ fn names_in_dns(servers: ResolvConf, address: IpAddr) -> Option<Vec<String>> {
 ///
 /// # Errors
 /// etcd's message, if the certificate is not valid for the address.
-pub fn check(names: &Names, address: IpAddr, resolver: &impl Resolver) -> Result<(), String> {
+pub(crate) fn check(
+    names: &Names,
+    address: IpAddr,
+    resolver: &impl Resolver,
+) -> Result<(), String> {
     let Names { hosts, addresses, .. } = names;
     let is_listed = addresses.iter().any(|own| own.to_canonical() == address);
     if is_listed || (addresses.is_empty() && hosts.is_empty()) {

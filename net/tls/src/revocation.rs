@@ -32,7 +32,7 @@ struct Open {
 }
 
 impl OpenConnections {
-    pub fn new(revoked: Serials) -> OpenConnections {
+    pub(crate) fn new(revoked: Serials) -> OpenConnections {
         OpenConnections(Mutex::new(Noted { revoked, connections: Vec::new() }))
     }
 
@@ -40,7 +40,7 @@ impl OpenConnections {
     ///
     /// # Errors
     /// One of its certificates is revoked.
-    pub fn admit(&self, connection: &Connection) -> Result<Arc<Cutoff>, String> {
+    pub(crate) fn admit(&self, connection: &Connection) -> Result<Arc<Cutoff>, String> {
         let chain = connection.peer_certificates().unwrap_or_default().iter();
         let serials = Vec::from_iter(chain.flat_map(|der| Names::of(der)).map(|it| it.serial));
         let mut noted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -57,7 +57,7 @@ impl OpenConnections {
     }
 
     /// Takes a new list, and cuts off the connections that it revokes. Returns their number.
-    pub fn revoke(&self, revoked: &Serials) -> usize {
+    pub(crate) fn revoke(&self, revoked: &Serials) -> usize {
         let mut noted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         noted.revoked = revoked.clone();
         let mut count = 0;

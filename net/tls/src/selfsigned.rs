@@ -31,7 +31,7 @@ use crate::files::at;
 ///
 /// # Errors
 /// The directory cannot be written; a host is neither a name nor an address.
-pub fn provide(directory: &Path, hosts: &[String], years: u64) -> Result<KeyFiles, Cause> {
+pub(crate) fn provide(directory: &Path, hosts: &[String], years: u64) -> Result<KeyFiles, Cause> {
     let files =
         KeyFiles { certificate: directory.join("cert.pem"), key: directory.join("key.pem") };
     if has_text(&files.certificate) && has_text(&files.key) {

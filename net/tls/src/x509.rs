@@ -72,7 +72,7 @@ struct Search<'a> {
 }
 
 impl<'a> Verifier<'a> {
-    pub fn verify(&self, holder: &'a Certificate) -> Result<(), Distrust> {
+    pub(crate) fn verify(&self, holder: &'a Certificate) -> Result<(), Distrust> {
         std::iter::once(holder).chain(self.sent).try_for_each(Certificate::check_form)?;
         holder.check_extensions()?;
         if !holder.is_valid(self.now) {

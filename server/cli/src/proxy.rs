@@ -10,9 +10,9 @@
 //! to one of the two members.
 
 pub mod command;
-pub mod endpoints;
-pub mod grpc;
-pub mod tcp;
+pub(crate) mod endpoints;
+pub(crate) mod grpc;
+pub(crate) mod tcp;
 
 use holdfast_core::store::{Fault, FaultKind};
 use holdfast_host::start::supervisor;

@@ -19,9 +19,9 @@ use uploader::Uploader;
 pub(crate) mod bucket;
 pub(crate) mod directory;
 pub mod keys;
-pub mod location;
+pub(crate) mod location;
 pub(crate) mod s3_transport;
-pub mod uploader;
+pub(crate) mod uploader;
 
 #[cfg(feature = "test-aids")]
 pub use s3_transport::fuzz::fuzz_s3;

@@ -160,7 +160,7 @@ impl DataDir {
     }
 
     /// As [`DataDir::open`]. `None` if the directory is still in use after `patience`.
-    pub fn open_within(
+    pub(crate) fn open_within(
         &self,
         options: FileOptions,
         patience: Duration,
@@ -481,6 +481,6 @@ fn unusable(action: &str, path: &Path, error: &io::Error) -> Cause {
 
 #[cfg(test)]
 mod crash_tests;
-pub mod etcd_dir;
+pub(crate) mod etcd_dir;
 #[cfg(test)]
 mod tests;

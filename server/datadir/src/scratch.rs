@@ -7,15 +7,15 @@ use std::path::Path;
 use tempfile::{Builder, TempDir};
 
 /// A directory that only this user may enter. It is removed when it is dropped.
-pub struct Scratch(TempDir);
+pub(crate) struct Scratch(TempDir);
 
 impl Scratch {
-    pub fn new(name: &str) -> Scratch {
+    pub(crate) fn new(name: &str) -> Scratch {
         Scratch::below(&std::env::temp_dir(), name).expect("the directory can be made")
     }
 
     /// A new, empty directory, in memory if possible, for a test that syncs very often.
-    pub fn in_memory(name: &str) -> Scratch {
+    pub(crate) fn in_memory(name: &str) -> Scratch {
         Scratch::below(Path::new("/dev/shm"), name).unwrap_or_else(|_| Scratch::new(name))
     }
 
@@ -24,12 +24,12 @@ impl Scratch {
         Builder::new().prefix(&prefix).permissions(private).tempdir_in(folder).map(Scratch)
     }
 
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         self.0.path()
     }
 
     /// Writes a file in the directory, and makes the folders of its path.
-    pub fn write(&self, name: &str, text: &str) {
+    pub(crate) fn write(&self, name: &str, text: &str) {
         let path = self.path().join(name);
         fs::create_dir_all(path.parent().expect("is below the directory")).expect("makes");
         fs::write(path, text).expect("writes");

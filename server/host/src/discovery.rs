@@ -11,8 +11,8 @@ pub mod clients;
 #[cfg(feature = "dns")]
 pub mod dns;
 #[cfg(feature = "dns")]
-pub mod members;
-pub mod service;
+pub(crate) mod members;
+pub(crate) mod service;
 
 use std::time::Duration;
 

@@ -53,11 +53,11 @@ const PATIENCE: Duration = Duration::from_secs(1);
 /// handover to another thread costs more than it gains. Otherwise half of the cores get a thread,
 /// and there are at least two threads. The other cores are for the driver, the kernel's part of
 /// each request, checkpoints and hashes.
-pub fn chosen(cores: usize) -> usize {
+pub(crate) fn chosen(cores: usize) -> usize {
     if cores <= 2 { 0 } else { (cores / 2).clamp(2, CHOSEN_MAX) }
 }
 
-pub fn cores() -> usize {
+pub(crate) fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, NonZero::get)
 }
 
@@ -70,8 +70,7 @@ enum Order {
 
 struct Thread {
     mailboxes: Arc<EdgeMailboxes>,
-    /// The edge for a thread that starts on demand. `None` if the thread has started with the member.
-    dormant: Option<DormantEdge>,
+    dormant: DormantEdge,
     running: OnceCell<Running>,
 }
 
@@ -86,7 +85,7 @@ struct Failure {
     bell: Notify,
 }
 
-pub struct EdgeThreads {
+pub(crate) struct EdgeThreads {
     threads: Vec<Thread>,
     failure: Arc<Failure>,
     runtime: TokioRuntime,
@@ -94,35 +93,18 @@ pub struct EdgeThreads {
 }
 
 impl EdgeThreads {
-    /// Starts a thread for each `EdgeSeed`. `runtime` has the member's clock.
-    pub fn start(seeds: Vec<EdgeSeed>, runtime: TokioRuntime) -> Result<EdgeThreads, Fault> {
-        let mut all = EdgeThreads::new(seeds.len(), runtime);
-        for seed in seeds {
-            let mailboxes = seed.mailboxes.clone();
-            let running = all.spawn(seed.number, &mailboxes, || seed).map_err(|error| {
-                Fault::system("cannot start a thread that serves clients", "the process", error)
-            })?;
-            all.threads.push(Thread { mailboxes, dormant: None, running: running.into() });
-        }
-        Ok(all)
-    }
-
     /// Takes a member's additional edges. Each edge's thread starts with its first connection.
     pub(crate) fn on_demand(member: &Member<TokioRuntime>) -> EdgeThreads {
         let seeds = member.take_further();
-        let mut all = EdgeThreads::new(seeds.len(), member.runtime);
-        all.threads.extend(seeds.into_iter().map(|seed| Thread {
+        let (threads, cores) = (seeds.len(), cores());
+        info!(threads, cores, "edge threads beside the one that is the driver's too");
+        let threads = Vec::from_iter(seeds.into_iter().map(|seed| Thread {
             mailboxes: seed.mailboxes.clone(),
-            dormant: Some(DormantEdge::new(seed, member.sessions.clone())),
+            dormant: DormantEdge::new(seed, member.sessions.clone()),
             running: OnceCell::new(),
         }));
-        all
-    }
-
-    fn new(threads: usize, runtime: TokioRuntime) -> EdgeThreads {
-        info!(threads, cores = cores(), "edge threads beside the one that is the driver's too");
-        let (threads, failure, has_warned) = Default::default();
-        EdgeThreads { threads, failure, runtime, has_warned }
+        let (failure, has_warned) = Default::default();
+        EdgeThreads { threads, failure, runtime: member.runtime, has_warned }
     }
 
     /// The thread for a new connection. `None` if no thread runs or can start.
@@ -139,7 +121,8 @@ impl EdgeThreads {
 
     /// Starts a thread unless it runs. `None` if the system refuses.
     fn running<'a>(&self, thread: &'a Thread) -> Option<&'a Running> {
-        if let (None, Some(edge)) = (thread.running.get(), &thread.dormant) {
+        if thread.running.get().is_none() {
+            let edge = &thread.dormant;
             match self.spawn(edge.number, &edge.mailboxes, || edge.wake()) {
                 Ok(running) => return Some(thread.running.get_or_init(|| running)),
                 Err(_) if self.has_warned.replace(true) => {}
@@ -186,20 +169,20 @@ impl EdgeThreads {
         Ok(Running { orders, handle })
     }
 
-    pub fn stop(&self) {
+    pub(crate) fn stop(&self) {
         self.threads.iter().for_each(|thread| thread.mailboxes.stop());
     }
 
-    pub fn connections(&self) -> usize {
+    pub(crate) fn connections(&self) -> usize {
         self.threads.iter().map(|thread| thread.mailboxes.connections()).sum()
     }
 
-    pub fn tallies(&self) -> impl Iterator<Item = &Arc<CallStatistics>> {
+    pub(crate) fn tallies(&self) -> impl Iterator<Item = &Arc<CallStatistics>> {
         self.threads.iter().map(|thread| thread.mailboxes.tallies())
     }
 
     /// Adds the threads' counters to `counts`. A thread that does not answer in time is left out.
-    pub async fn add_counts(&self, mut counts: ServiceCounts) -> ServiceCounts {
+    pub(crate) async fn add_counts(&self, mut counts: ServiceCounts) -> ServiceCounts {
         for own in self.ask(Order::Count).await {
             counts.edge = counts.edge.with(own.edge);
             counts.heat.extend(own.heat);
@@ -223,7 +206,7 @@ impl EdgeThreads {
     }
 
     /// Waits until a thread panics, and returns the fault.
-    pub async fn failed(&self) -> Fault {
+    pub(crate) async fn failed(&self) -> Fault {
         loop {
             let fault = self.failure.fault.lock().unwrap_or_else(PoisonError::into_inner).take();
             match fault {
@@ -334,7 +317,8 @@ mod tests {
 
     #[test]
     fn a_panic_of_a_thread_is_reported() {
-        let all = EdgeThreads::new(0, TokioRuntime::new());
+        let (threads, failure, has_warned) = Default::default();
+        let all = EdgeThreads { threads, failure, runtime: TokioRuntime::new(), has_warned };
         let guard = PanicGuard { failure: all.failure.clone(), edge: 3 };
         let thread = std::thread::spawn(move || {
             let _guard = guard;

@@ -8,7 +8,7 @@ use holdfast_settings::log_options::Level;
 
 /// Fails if a setting needs a feature that this build lacks. The profiler is needed only by a
 /// member that owns its process.
-pub fn check(config: &Config, owns_process: bool) -> Result<(), Fault> {
+pub(crate) fn check(config: &Config, owns_process: bool) -> Result<(), Fault> {
     let asks_dns = matches!(config.discovery, Some(Discovery::Records { .. }));
     // The log level `debug` also enables profiles, but is useful without them, so it is not refused.
     let profiles = config.http.profiles && owns_process && config.log.level != Level::Debug;
@@ -30,15 +30,15 @@ pub fn check(config: &Config, owns_process: bool) -> Result<(), Fault> {
     Ok(())
 }
 
-pub fn missing(feature: &str) -> String {
+pub(crate) fn missing(feature: &str) -> String {
     format!("it needs the feature `{feature}` of holdfast-server, which this build lacks")
 }
 
 #[cfg(feature = "archive")]
-pub mod archive {
-    pub use holdfast_datadir::archive::{check_settings, open, probe, survey};
-    pub use holdfast_datadir::restore::archived::catalog;
-    pub use holdfast_datadir::restore::repair::refill_log;
+pub(crate) mod archive {
+    pub(crate) use holdfast_datadir::archive::{check_settings, open, probe, survey};
+    pub(crate) use holdfast_datadir::restore::archived::catalog;
+    pub(crate) use holdfast_datadir::restore::repair::refill_log;
 }
 
 #[cfg(not(feature = "archive"))]

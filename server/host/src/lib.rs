@@ -5,7 +5,7 @@
 //! `holdfast-http-api`, `holdfast-takeover` and `holdfast-telemetry` to that member.
 
 pub mod discovery;
-pub mod edge_threads;
+mod edge_threads;
 mod event_loop;
 mod features;
 pub mod start;

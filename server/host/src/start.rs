@@ -57,7 +57,7 @@ pub mod control;
 mod descriptors;
 mod facts;
 mod forced;
-pub mod join;
+pub(crate) mod join;
 mod late_names;
 mod lock;
 pub mod machine;

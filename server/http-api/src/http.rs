@@ -528,7 +528,7 @@ fn json(text: &str) -> String {
 }
 
 pub mod client_ports;
-pub mod json_gateway;
+pub(crate) mod json_gateway;
 pub mod member_pages;
 pub mod peer_pages;
 #[cfg(test)]

@@ -60,7 +60,7 @@ pub use sections::http::HttpFlags;
 pub use sections::tls::{TlsFlags, check_enforceable};
 pub use sections::tracing::TracingFlags;
 use sections::{archive, auth, checks, cluster, discovery, http, logs, places, tls, tracing};
-pub use text::{GIT_SHA, version, version_of_commit};
+pub use text::{version, version_of_commit};
 pub use url::{MemberUrl, are_same_places};
 
 /// Access to the machine, which tests replace.

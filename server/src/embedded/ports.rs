@@ -25,7 +25,7 @@ pub(super) struct Reservation {
 }
 
 impl Reservation {
-    pub fn new(address: SocketAddr) -> Result<Reservation, Error> {
+    pub(super) fn new(address: SocketAddr) -> Result<Reservation, Error> {
         let refused = |error: std::io::Error| Error::Listen { address, kind: error.kind() };
         let socket = bind(address, false).map_err(refused)?;
         let port = socket.local_addr().map_err(refused)?.port();

@@ -37,13 +37,13 @@ pub(super) struct Paused(Vec<Pid>);
 pub(super) struct Signals(Vec<(Signal, unix::Signal)>);
 
 impl Child {
-    pub fn start(mut command: Command) -> io::Result<Child> {
+    pub(super) fn start(mut command: Command) -> io::Result<Child> {
         Ok(Child { process: RefCell::new(command.spawn()?), command: RefCell::new(command) })
     }
 
     /// Kills the command and its descendants, and starts it again. A command that has already ended
     /// is not restarted.
-    pub fn crash(&self) -> Result<(), Fault> {
+    pub(super) fn crash(&self) -> Result<(), Fault> {
         // The processes are stopped first, so that none starts a child that escapes the kill.
         let stopped = std::mem::take(&mut self.pause().0);
         if stopped.is_empty() && self.pid().is_some() {
@@ -63,7 +63,7 @@ impl Child {
         Ok(())
     }
 
-    pub async fn ended(&self) -> Result<ExitStatus, Fault> {
+    pub(super) async fn ended(&self) -> Result<ExitStatus, Fault> {
         let failed = |error| Fault::system("cannot wait for the command", "the process", error);
         loop {
             if let Some(status) = self.process.borrow_mut().try_wait().map_err(failed)? {
@@ -81,7 +81,7 @@ impl Child {
 
     /// Sends the signal to the command, unless the terminal has done so. Many programs abort their
     /// cleanup at a second ctrl-c.
-    pub fn pass_on(&self, signal: Signal) {
+    pub(super) fn pass_on(&self, signal: Signal) {
         let foreground =
             File::open("/dev/tty").ok().and_then(|it| rustix::termios::tcgetpgrp(it).ok());
         if ![Signal::INT, Signal::QUIT].contains(&signal) || foreground != Some(getpgrp()) {
@@ -91,7 +91,7 @@ impl Child {
 
     /// Stops the command and its descendants. Parents stop first and continue last, so no parent
     /// sees a stopped child, or frees a child's pid.
-    pub fn pause(&self) -> Paused {
+    pub(super) fn pause(&self) -> Paused {
         let (mut paused, mut generation) = (Paused(Vec::new()), Vec::from_iter(self.pid()));
         for _ in 0..GENERATIONS_MAX {
             generation.retain(|pid| kill_process(*pid, Signal::STOP).is_ok());
@@ -137,7 +137,7 @@ fn status_field(process: &str, name: &str) -> Option<String> {
 impl Signals {
     const ALL: [Signal; 4] = [Signal::INT, Signal::QUIT, Signal::TERM, Signal::HUP];
 
-    pub fn listen() -> Result<Signals, Fault> {
+    pub(super) fn listen() -> Result<Signals, Fault> {
         let ignored =
             status_field("self", "SigIgn:").and_then(|it| u64::from_str_radix(&it, 16).ok());
         // The lowest bit stands for SIGHUP.
@@ -151,7 +151,7 @@ impl Signals {
             .map_err(|error| Fault::system("cannot listen for signals", "the process", error))
     }
 
-    pub async fn next(&mut self) -> Signal {
+    pub(super) async fn next(&mut self) -> Signal {
         poll_fn(|context| {
             let mut streams = self.0.iter_mut();
             let arrived = streams

@@ -32,13 +32,13 @@ pub(super) struct Player<'a> {
 }
 
 impl<'a> Player<'a> {
-    pub fn new(seed: u64, child: Option<&'a Child>, may_crash: bool) -> Player<'a> {
+    pub(super) fn new(seed: u64, child: Option<&'a Child>, may_crash: bool) -> Player<'a> {
         say(format_args!("the faults of seed {seed} begin after the first connection"));
         Player { seed, child, may_crash, began: Cell::new(Instant::now()), played: Cell::new(0) }
     }
 
     /// Injects faults for ever. Returns only if the cluster fails.
-    pub async fn play(&self, cluster: &mut Cluster) -> Error {
+    pub(super) async fn play(&self, cluster: &mut Cluster) -> Error {
         // Faults begin when the command first uses the cluster, because it may compile first, for a
         // varying time.
         while !cluster.relay().was_used() {
@@ -198,7 +198,7 @@ impl<'a> Player<'a> {
         say(format_args!("{at:6.1} s  {}: {what}", kind.name()));
     }
 
-    pub fn summarise(&self) {
+    pub(super) fn summarise(&self) {
         match self.played.get() {
             0 => say("warning: skipped all faults: the run has ended before the first one"),
             count => say(format_args!("faults played: {count}; --seed {} repeats them", self.seed)),

@@ -106,23 +106,23 @@ pub(super) struct Client {
 }
 
 impl Client {
-    pub fn new(peer: MemberId) -> Client {
+    pub(crate) fn new(peer: MemberId) -> Client {
         Client { peer, ..Client::default() }
     }
 
     /// Lets later requests go to the next URL.
-    pub fn move_on(&self) {
+    pub(crate) fn move_on(&self) {
         self.failures.set(self.failures.get() + 1);
         self.idle.take();
     }
 
     /// Returns the body of a GET request that the peer can answer quickly.
-    pub async fn get(&self, takeover: &Takeover, path: &str) -> Result<Bytes, Cause> {
+    pub(crate) async fn get(&self, takeover: &Takeover, path: &str) -> Result<Bytes, Cause> {
         success(within(SILENCE, self.call(takeover, Method::GET, path, whole(""))).await?)
     }
 
     /// Makes a request, and reads the whole answer. The caller limits the time.
-    pub async fn call(
+    pub(crate) async fn call(
         &self,
         takeover: &Takeover,
         method: Method,
@@ -139,7 +139,7 @@ impl Client {
     }
 
     /// Makes a request, and waits for the response headers.
-    pub async fn open(
+    pub(crate) async fn open(
         &self,
         takeover: &Takeover,
         method: Method,

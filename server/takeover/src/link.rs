@@ -70,7 +70,7 @@ pub(super) struct Link {
 }
 
 impl Link {
-    pub fn start(takeover: &Rc<Takeover>, peer: MemberId) -> Rc<Link> {
+    pub(crate) fn start(takeover: &Rc<Takeover>, peer: MemberId) -> Rc<Link> {
         let link = Rc::new(Link {
             client: Client::new(peer),
             program: Cell::default(),
@@ -93,16 +93,16 @@ impl Link {
         link
     }
 
-    pub fn is_etcd(&self) -> bool {
+    pub(crate) fn is_etcd(&self) -> bool {
         self.program.get() == Some(Program::Etcd)
     }
 
-    pub fn set_listed(&self, urls: &[String]) {
+    pub(crate) fn set_listed(&self, urls: &[String]) {
         self.client.listed.replace(urls.to_vec());
     }
 
     /// Queues a message for the etcd's stream, or for a POST if there is none (law 1).
-    pub fn send(&self, message: Message) {
+    pub(crate) fn send(&self, message: Message) {
         let open = |kind: Kind| self.streams[kind as usize].borrow().upgrade();
         let stream =
             open(Kind::Appends).filter(|_| message.kind == APPEND).or_else(|| open(Kind::Messages));
@@ -110,7 +110,7 @@ impl Link {
     }
 
     /// The queue of a new stream, which replaces the older one of its kind.
-    pub fn open_stream(&self, kind: Kind) -> Rc<Outbox> {
+    pub(crate) fn open_stream(&self, kind: Kind) -> Rc<Outbox> {
         let outbox = Rc::<Outbox>::default();
         self.streams[kind as usize]
             .replace(Rc::downgrade(&outbox))
@@ -119,7 +119,7 @@ impl Link {
         outbox
     }
 
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         self.tasks.take();
         self.streams
             .iter()

@@ -30,7 +30,7 @@ pub(super) struct Outbox {
 }
 
 impl Outbox {
-    pub fn push(&self, message: Message) {
+    pub(crate) fn push(&self, message: Message) {
         let (mut messages, bytes) =
             (self.messages.borrow_mut(), self.bytes.get() + weight(&message));
         if messages.len() < MESSAGES_MAX && bytes <= BYTES_MAX {
@@ -44,19 +44,19 @@ impl Outbox {
         }
     }
 
-    pub fn clear(&self) {
+    pub(crate) fn clear(&self) {
         while self.pop().is_some() {}
     }
 
     /// Closes the queue, which ends its stream.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         self.is_closed.set(true);
         self.clear();
         self.ring.notify_one();
     }
 
     /// Waits for a message. `None` if the queue is closed.
-    pub async fn next(&self) -> Option<Message> {
+    pub(crate) async fn next(&self) -> Option<Message> {
         while self.messages.borrow().is_empty() && !self.is_closed.get() {
             self.ring.notified().await;
         }
@@ -64,7 +64,7 @@ impl Outbox {
     }
 
     /// Waits for the next bytes of a stream. `None` if the queue is closed.
-    pub async fn next_write(&self, kind: Kind) -> Option<Bytes> {
+    pub(crate) async fn next_write(&self, kind: Kind) -> Option<Bytes> {
         let Ok(first) = timeout(SIGN_OF_LIFE, self.next()).await else {
             return Some(kind.sign_of_life());
         };

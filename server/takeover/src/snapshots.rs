@@ -77,7 +77,7 @@ const WRITE_BYTES: usize = 8 << 20;
 pub(super) struct Failures(Cell<(u32, Option<Instant>)>);
 
 impl Failures {
-    pub fn is_resting(&self) -> bool {
+    pub(crate) fn is_resting(&self) -> bool {
         self.0.get().1.is_some_and(|end| Instant::now() < end)
     }
 

@@ -135,7 +135,7 @@ impl EtcdVisit for Visit<'_> {
 }
 
 impl<'a> Visit<'a> {
-    pub fn new(takeover: Rc<Takeover>, identified: &'a dyn Fn()) -> Visit<'a> {
+    pub(crate) fn new(takeover: Rc<Takeover>, identified: &'a dyn Fn()) -> Visit<'a> {
         Visit {
             takeover,
             identified,

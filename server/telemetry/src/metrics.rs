@@ -410,11 +410,6 @@ impl Metrics {
         self.damage.is_spared.get()
     }
 
-    /// Counts a proposal that has timed out at the edge.
-    pub fn proposal_failed(&self) {
-        self.failed.add(1);
-    }
-
     pub fn set_store(&self, facts: StoreFacts) {
         self.store.set(facts);
     }

@@ -21,14 +21,14 @@ use tokio::runtime::Builder;
 use tokio::task::{LocalSet, spawn_local};
 
 /// The mock server. It runs as long as the test's process.
-pub struct Deaf {
+pub(crate) struct Deaf {
     pub url: String,
     /// The methods that were called and not answered.
     pub calls: Receiver<Method>,
 }
 
 impl Deaf {
-    pub fn start() -> Deaf {
+    pub(crate) fn start() -> Deaf {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
         listener.set_nonblocking(true).expect("a socket can be");
         let url = format!("http://{}", listener.local_addr().expect("it is bound"));

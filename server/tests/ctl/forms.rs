@@ -11,11 +11,11 @@ use holdfast_net::proto::authpb::Permission;
 use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_net::proto::mvccpb::{Event, KeyValue};
 
-pub fn header() -> Option<pb::ResponseHeader> {
+pub(crate) fn header() -> Option<pb::ResponseHeader> {
     Some(pb::ResponseHeader { cluster_id: u64::MAX, member_id: 8, revision: 3, raft_term: 2 })
 }
 
-pub fn pair(key: &str, value: &str) -> KeyValue {
+pub(crate) fn pair(key: &str, value: &str) -> KeyValue {
     KeyValue {
         key: key.to_owned().into(),
         create_revision: 2,
@@ -26,7 +26,7 @@ pub fn pair(key: &str, value: &str) -> KeyValue {
     }
 }
 
-pub fn shown(format: Format, answer: &Answer) -> String {
+pub(crate) fn shown(format: Format, answer: &Answer) -> String {
     let printer = Printer { format, ..Printer::default() };
     String::from_utf8(printer.text(answer).expect("it has this form")).expect("it is text")
 }

@@ -21,18 +21,18 @@ use rustix::process::{Pid, Signal, kill_process};
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A cluster of the test harness, with methods that run `holdfast ctl` against it.
-pub struct Cluster {
+pub(crate) struct Cluster {
     pub members: harness::Cluster,
 }
 
 impl Cluster {
     /// Starts the members, and waits until each serves clients.
-    pub fn start(name: &str, size: usize) -> Cluster {
+    pub(crate) fn start(name: &str, size: usize) -> Cluster {
         Cluster::start_with(name, size, &[])
     }
 
     /// Like `start`, with further flags. A later flag replaces an earlier one.
-    pub fn start_with(name: &str, size: usize, flags: &[String]) -> Cluster {
+    pub(crate) fn start_with(name: &str, size: usize, flags: &[String]) -> Cluster {
         let members = harness::Cluster::in_folder(CLIENT[0].as_ref(), folder(name), size);
         let mut members = members.expect("ports are free");
         members.layout.flags = ["--bcrypt-cost=4", "--edge-threads=1"].map(String::from).to_vec();
@@ -46,17 +46,17 @@ impl Cluster {
     }
 
     /// All endpoints, beginning with that of member `first`.
-    pub fn endpoints_from(&self, first: usize) -> String {
+    pub(crate) fn endpoints_from(&self, first: usize) -> String {
         let addresses = self.members.client_addresses(first).into_iter();
         addresses.map(|address| format!("http://{address}")).collect::<Vec<_>>().join(",")
     }
 
-    pub fn kill(&mut self, at: usize) {
+    pub(crate) fn kill(&mut self, at: usize) {
         self.members.kill(at).expect("it runs");
     }
 
     /// Waits until the remaining members can commit again.
-    pub fn wait_for_leader(&self) {
+    pub(crate) fn wait_for_leader(&self) {
         let start = Instant::now();
         while self.ctl(&["get", "ready"], "").code != 0 {
             assert!(start.elapsed() < PATIENCE, "nobody leads");
@@ -64,7 +64,7 @@ impl Cluster {
     }
 
     /// Runs the client repeatedly until it prints `expected`.
-    pub fn until(&self, args: &[&str], expected: &str) {
+    pub(crate) fn until(&self, args: &[&str], expected: &str) {
         let start = Instant::now();
         loop {
             let ended = self.ctl(args, "");
@@ -76,33 +76,33 @@ impl Cluster {
     }
 
     /// Runs the client with all endpoints, the last member's first, and waits for its end.
-    pub fn ctl(&self, args: &[&str], input: &str) -> Ended {
+    pub(crate) fn ctl(&self, args: &[&str], input: &str) -> Ended {
         let endpoints = self.endpoints_from(self.members.size() - 1);
         let args = [&["--endpoints", &endpoints], args].concat();
         ctl(&args.iter().map(|arg| arg.as_bytes()).collect::<Vec<_>>(), input.as_bytes())
     }
 
     /// Starts the client with all endpoints, beginning with that of member `at`.
-    pub fn start_ctl(&self, at: usize, args: &[&str]) -> Running {
+    pub(crate) fn start_ctl(&self, at: usize, args: &[&str]) -> Running {
         Running::start(&[&["--endpoints", &self.endpoints_from(at)], args].concat())
     }
 }
 
 /// A new folder. It is removed when it is dropped, unless the test has failed.
-pub fn folder(name: &str) -> Folder {
+pub(crate) fn folder(name: &str) -> Folder {
     let folder = Folder::within(env!("CARGO_TARGET_TMPDIR").as_ref(), &format!("ctl-{name}"));
     folder.expect("the target folder can be written")
 }
 
 #[derive(Clone, PartialEq, Eq)]
-pub struct Ended {
+pub(crate) struct Ended {
     pub code: i32,
     pub out: Vec<u8>,
     pub err: String,
 }
 
 impl Ended {
-    pub fn text(&self) -> &str {
+    pub(crate) fn text(&self) -> &str {
         std::str::from_utf8(&self.out).expect("it said text")
     }
 }
@@ -127,19 +127,19 @@ const CLIENT: [&str; 2] = [env!("CARGO_BIN_EXE_holdfast"), "ctl"];
 const CLIENT_IN_TIME: [&str; 4] = ["timeout", "60", CLIENT[0], CLIENT[1]];
 
 /// Runs the client with arguments of any bytes, and waits for its end.
-pub fn ctl(args: &[impl AsRef<[u8]>], input: &[u8]) -> Ended {
+pub(crate) fn ctl(args: &[impl AsRef<[u8]>], input: &[u8]) -> Ended {
     finish(command(&CLIENT_IN_TIME, args), input)
 }
 
 /// Like [`ctl`], with a variable in its environment.
-pub fn ctl_with(variable: (&str, &[u8]), args: &[&str]) -> Ended {
+pub(crate) fn ctl_with(variable: (&str, &[u8]), args: &[&str]) -> Ended {
     let mut command = command(&CLIENT_IN_TIME, args);
     command.env(variable.0, OsStr::from_bytes(variable.1));
     finish(command, b"")
 }
 
 /// Like [`ctl`], with these variables in place of all others that name or exclude an HTTP proxy.
-pub fn ctl_with_proxy(variables: &[(&str, &str)], args: &[&str]) -> Ended {
+pub(crate) fn ctl_with_proxy(variables: &[(&str, &str)], args: &[&str]) -> Ended {
     let mut command = command(&CLIENT_IN_TIME, args);
     for name in ["HTTPS_PROXY", "https_proxy", "NO_PROXY", "no_proxy"] {
         command.env_remove(name);
@@ -158,7 +158,7 @@ fn finish(mut command: Command, input: &[u8]) -> Ended {
 }
 
 /// A client that runs until it is told to end.
-pub struct Running {
+pub(crate) struct Running {
     child: Child,
     pub input: Option<ChildStdin>,
     lines: Receiver<String>,
@@ -166,12 +166,12 @@ pub struct Running {
 }
 
 impl Running {
-    pub fn start(args: &[&str]) -> Running {
+    pub(crate) fn start(args: &[&str]) -> Running {
         Running::of(&CLIENT, args)
     }
 
     /// Starts another program, which in turn starts the client.
-    pub fn of(program: &[&str], args: &[&str]) -> Running {
+    pub(crate) fn of(program: &[&str], args: &[&str]) -> Running {
         let mut child = command(program, args).spawn().expect("the binary runs");
         let out = BufReader::new(child.stdout.take().expect("it was asked for"));
         let (send, lines) = channel();
@@ -186,7 +186,7 @@ impl Running {
     }
 
     /// The next line that the client prints.
-    pub fn line(&mut self) -> String {
+    pub(crate) fn line(&mut self) -> String {
         match self.lines.recv_timeout(PATIENCE) {
             Ok(line) => {
                 self.said.push(line.clone());
@@ -202,21 +202,21 @@ impl Running {
         }
     }
 
-    pub fn lines(&mut self, count: usize) -> Vec<String> {
+    pub(crate) fn lines(&mut self, count: usize) -> Vec<String> {
         (0..count).map(|_| self.line()).collect()
     }
 
-    pub fn terminate(&self) {
+    pub(crate) fn terminate(&self) {
         self.signal(Signal::TERM);
     }
 
-    pub fn signal(&self, signal: Signal) {
+    pub(crate) fn signal(&self, signal: Signal) {
         // Fails only if the client has ended already.
         let _ = kill_process(Pid::from_child(&self.child), signal);
     }
 
     /// Waits for the client's end. Returns the rest of its output.
-    pub fn end(mut self) -> Ended {
+    pub(crate) fn end(mut self) -> Ended {
         drop(self.input.take());
         let start = Instant::now();
         let status = loop {

@@ -12,7 +12,7 @@ use holdfast_net::proto::mvccpb::KeyValue;
 use holdfast_net::proto::{v3electionpb as election, v3lockpb as lock};
 use prost::Message;
 
-pub fn query(query: &Query) -> String {
+pub(crate) fn query(query: &Query) -> String {
     match query {
         Query::Range(asked) | Query::RangePiece(asked) => range(asked),
         Query::Write(Write::DeleteRange(delete)) => format!("del {}", keys(&delete.keys)),
@@ -22,7 +22,7 @@ pub fn query(query: &Query) -> String {
     }
 }
 
-pub fn keys(keys: &KeyRange) -> String {
+pub(crate) fn keys(keys: &KeyRange) -> String {
     let start = text(&keys.start);
     match &keys.end {
         RangeEnd::Single => start,
@@ -77,14 +77,14 @@ fn op(op: &TxnOp) -> String {
     }
 }
 
-pub fn end(status: &GrpcStatus) -> String {
+pub(crate) fn end(status: &GrpcStatus) -> String {
     match &status.message[..] {
         "" => format!("ends with {:?}", status.code),
         message => format!("ends with {:?}: {message}", status.code),
     }
 }
 
-pub fn message(method: Method, message: &Payload) -> String {
+pub(crate) fn message(method: Method, message: &Payload) -> String {
     let bytes: Bytes = message.pieces().flatten().copied().collect();
     match method {
         Method::Lock => {

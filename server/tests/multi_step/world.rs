@@ -28,7 +28,7 @@ use prost::Message;
 use crate::multi_step::show;
 use crate::runner::Printed;
 
-pub struct World {
+pub(crate) struct World {
     machine: Machine,
     store: MemoryStore,
     index: u64,
@@ -58,7 +58,7 @@ enum Next {
 type Parsed<T> = Result<T, String>;
 
 impl World {
-    pub fn new() -> World {
+    pub(crate) fn new() -> World {
         let store = MemoryStore::default();
         World {
             machine: Machine::load(&Limits::default(), &store),
@@ -71,7 +71,7 @@ impl World {
         }
     }
 
-    pub fn command(&mut self, line: &str) -> Printed {
+    pub(crate) fn command(&mut self, line: &str) -> Printed {
         let words: Vec<&str> = line.split_whitespace().collect();
         let mut lines = Vec::new();
         match words[..] {
@@ -217,7 +217,7 @@ impl World {
         Ok(())
     }
 
-    pub fn ask(&mut self, query: Query) -> Answered {
+    pub(crate) fn ask(&mut self, query: Query) -> Answered {
         let op = match query {
             Query::RangePiece(asked) => {
                 let header = Header { revision: self.store.mark().revision, term: Term(1) };
@@ -244,7 +244,7 @@ impl World {
         self.write(op)
     }
 
-    pub fn write(&mut self, op: Op) -> Answered {
+    pub(crate) fn write(&mut self, op: Op) -> Answered {
         self.index += 1;
         let at = Position::new(self.index, 1);
         let command = Command::new(RequestId::default(), Identity::default(), op);

@@ -1,9 +1,9 @@
 //! Tests of the gRPC services of one member, and of the threads that serve them.
 
-pub mod edges;
-pub mod keys;
+pub(crate) mod edges;
+pub(crate) mod keys;
 mod long_messages;
 mod memory;
 mod services;
-pub mod streams;
+pub(crate) mod streams;
 mod twin;

@@ -1,6 +1,6 @@
 //! Tests of several members: how they find each other, change, and survive faults.
 
 mod discovery;
-pub mod members;
+pub(crate) mod members;
 mod peers;
 mod short_faults;

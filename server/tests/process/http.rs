@@ -8,5 +8,5 @@ mod gateway_and_grpc;
 mod http2;
 mod origins;
 mod peer_port;
-pub mod web;
+pub(crate) mod web;
 mod websocket;

@@ -5,4 +5,4 @@ mod hostile;
 mod lost_access;
 mod secrets;
 mod tls;
-pub mod users;
+pub(crate) mod users;

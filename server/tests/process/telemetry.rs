@@ -1,6 +1,6 @@
 //! Tests of metrics, profiles, traces and the log of slow calls.
 
-pub mod metrics;
+pub(crate) mod metrics;
 mod profile;
 mod slow_calls;
 mod spans;

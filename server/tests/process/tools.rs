@@ -2,5 +2,5 @@
 
 mod commands;
 mod grpc_proxy;
-pub mod proxies;
+pub(crate) mod proxies;
 mod test_cluster;

@@ -146,7 +146,7 @@ impl Inventory {
     }
 
     /// The key records, the newest last.
-    pub fn key_records(&self) -> &[Object] {
+    pub(crate) fn key_records(&self) -> &[Object] {
         &self.key_records
     }
 

@@ -20,7 +20,7 @@ const LINK: usize = 20;
 const SUM: usize = 32;
 
 /// Bytes of an entry in an object besides its data.
-pub const ENTRY_HEAD: usize = 21;
+pub(crate) const ENTRY_HEAD: usize = 21;
 
 /// An entry of the log, and its time.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -21,7 +21,7 @@ impl Time {
         self.0.saturating_sub(earlier.0)
     }
 
-    pub fn of_name(text: &str) -> Option<Time> {
+    pub(crate) fn of_name(text: &str) -> Option<Time> {
         let time = NaiveDateTime::parse_from_str(text, FORM).ok()?.and_utc();
         let time = Time::of(time)?;
         (time.in_name().to_string() == text).then_some(time)
@@ -46,7 +46,7 @@ impl Time {
     }
 
     /// The text for an object's name.
-    pub fn in_name(self) -> impl fmt::Display {
+    pub(crate) fn in_name(self) -> impl fmt::Display {
         self.date().format(FORM).to_string()
     }
 }

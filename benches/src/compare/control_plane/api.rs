@@ -10,20 +10,20 @@ pub(super) struct Api {
 }
 
 impl Api {
-    pub fn new(https: Https, token: &str) -> Api {
+    pub(super) fn new(https: Https, token: &str) -> Api {
         Api { https, authorization: format!("Authorization: Bearer {token}") }
     }
 
-    pub fn text(&self, path: &str) -> Result<String, String> {
+    pub(super) fn text(&self, path: &str) -> Result<String, String> {
         self.call(&format!("GET {path}"), "Accept: */*", "")
     }
 
-    pub fn get(&self, path: &str) -> Result<Value, String> {
+    pub(super) fn get(&self, path: &str) -> Result<Value, String> {
         parse(&self.text(path)?)
     }
 
     /// An object that exists already counts as created, so that a call can be repeated.
-    pub fn create(&self, path: &str, object: &Value) -> Result<(), String> {
+    pub(super) fn create(&self, path: &str, object: &Value) -> Result<(), String> {
         let header = "Content-Type: application/json";
         match self.call(&format!("POST {path}"), header, &object.to_string()) {
             Err(what) if !what.contains("AlreadyExists") => Err(what),
@@ -31,14 +31,14 @@ impl Api {
         }
     }
 
-    pub fn patch(&self, path: &str, changes: &Value) -> Result<(), String> {
+    pub(super) fn patch(&self, path: &str, changes: &Value) -> Result<(), String> {
         let header = "Content-Type: application/merge-patch+json";
         self.call(&format!("PATCH {path}"), header, &changes.to_string()).map(drop)
     }
 
     /// The cells of the table that `kubectl get` would print. Each page of the list has 500 rows,
     /// as in kubectl.
-    pub fn table(&self, path: &str) -> Result<Vec<Value>, String> {
+    pub(super) fn table(&self, path: &str) -> Result<Vec<Value>, String> {
         let header = "Accept: application/json;as=Table;g=meta.k8s.io;v=v1";
         let (mut rows, mut next) = (Vec::new(), String::new());
         loop {

@@ -33,7 +33,7 @@ pub(super) const INCIDENTS: [Incident; 8] = [
 ];
 
 impl Incident {
-    pub fn name(self) -> &'static str {
+    pub(super) fn name(self) -> &'static str {
         match self {
             Incident::LeaderKilled => "the leader is killed",
             Incident::MemberRestarts => "a follower restarts",
@@ -46,7 +46,7 @@ impl Incident {
 
     /// Causes the incident. A member stays down, or a disk stays full, for `outage`. Returns false
     /// if this user lacks the privileges.
-    pub fn cause(self, plane: &Mutex<Plane>, outage: Duration) -> Result<bool, String> {
+    pub(super) fn cause(self, plane: &Mutex<Plane>, outage: Duration) -> Result<bool, String> {
         let follower = patiently(|| lock(plane).store.follower())?;
         let member = match self {
             Incident::LeaderKilled => {

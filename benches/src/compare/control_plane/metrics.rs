@@ -19,7 +19,7 @@ pub(super) struct Counters {
 }
 
 impl Counters {
-    pub fn parse(page: &str) -> Counters {
+    pub(super) fn parse(page: &str) -> Counters {
         let mut counters = Counters::default();
         for line in page.lines() {
             let Some((name, rest)) = line.split_once('{') else { continue };
@@ -44,7 +44,7 @@ impl Counters {
     }
 
     /// Adds `other` multiplied by `factor`. A factor of -1 subtracts it.
-    pub fn add(&mut self, other: &Counters, factor: f64) {
+    pub(super) fn add(&mut self, other: &Counters, factor: f64) {
         for (bound, count) in &other.buckets {
             *self.buckets.entry(*bound).or_default() += factor * count;
         }
@@ -53,17 +53,17 @@ impl Counters {
         self.repeated_lists += factor * other.repeated_lists;
     }
 
-    pub fn mean_ms(&self) -> f64 {
+    pub(crate) fn mean_ms(&self) -> f64 {
         1e3 * self.seconds / self.requests.max(1.0)
     }
 
     /// The percentage of requests that took longer than `ms`, which must be the bound of a bucket.
-    pub fn percent_above(&self, ms: u64) -> f64 {
+    pub(crate) fn percent_above(&self, ms: u64) -> f64 {
         let within = self.buckets.get(&(ms * 1_000)).copied().unwrap_or(f64::NAN);
         100.0 * (1.0 - within / self.requests)
     }
 
-    pub fn quantile_ms(&self, quantile: f64) -> f64 {
+    pub(crate) fn quantile_ms(&self, quantile: f64) -> f64 {
         let (rank, mut below) = (quantile * self.requests, (0.0, 0.0));
         for (bound, &count) in &self.buckets {
             let bound = *bound as f64 / 1e3;

@@ -70,7 +70,7 @@ pub(super) fn check_installed() -> Result<(), String> {
 
 impl Programs {
     /// Starts all programs. Their files go to `folder`, and their logs to `logs`.
-    pub fn start(
+    pub(super) fn start(
         store_urls: &str,
         run: &Run<'_>,
         folder: &Path,
@@ -102,25 +102,25 @@ impl Programs {
         Ok(Programs { running, api })
     }
 
-    pub fn api(&self) -> &Api {
+    pub(super) fn api(&self) -> &Api {
         &self.api
     }
 
-    pub fn api_server(&self) -> (Api, u32) {
+    pub(crate) fn api_server(&self) -> (Api, u32) {
         (self.api.clone(), self.running[0].process.pid())
     }
 
-    pub fn pids(&self) -> Vec<u32> {
+    pub(super) fn pids(&self) -> Vec<u32> {
         self.running.iter().map(|program| program.process.pid()).collect()
     }
 
-    pub fn wait_for_leaders(&self) -> Result<(), String> {
+    pub(crate) fn wait_for_leaders(&self) -> Result<(), String> {
         let leases = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
         let wait = |name| patiently(|| self.api.text(&format!("{leases}/{name}"))).map(drop);
         CLIENTS[..2].iter().try_for_each(wait)
     }
 
-    pub fn kill_and_start_api_server(&mut self) -> Result<(), String> {
+    pub(crate) fn kill_and_start_api_server(&mut self) -> Result<(), String> {
         let server = &mut self.running[0];
         server.process.signal_kill();
         server.process.wait(Duration::from_secs(60));
@@ -129,7 +129,7 @@ impl Programs {
 
     /// Restarts the programs that have ended, and returns their number. The controller manager and the
     /// scheduler end when they lose their election. The end of any other program invalidates the run.
-    pub fn restart_ended(&mut self) -> Result<u64, String> {
+    pub(crate) fn restart_ended(&mut self) -> Result<u64, String> {
         let mut ended = 0;
         for (nth, program) in self.running.iter_mut().enumerate() {
             if let Some(status) = program.process.ended() {

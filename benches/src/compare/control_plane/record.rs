@@ -78,14 +78,14 @@ pub(super) struct Recorder {
 }
 
 impl Record {
-    pub fn file_name(side: Side) -> String {
+    pub(super) fn file_name(side: Side) -> String {
         format!("control-plane-{}.json", side.name())
     }
 }
 
 impl Reading {
     /// Reads the API server's metrics and node events. `server` is its process id.
-    pub fn take(api: &Api, server: u32) -> Reading {
+    pub(super) fn take(api: &Api, server: u32) -> Reading {
         // The events of nodes are the only ones in the namespace `default`.
         let events = "/api/v1/namespaces/default/events?fieldSelector=reason=NodeNotReady";
         let not_ready_events = api.get(events).unwrap_or_default();
@@ -96,7 +96,7 @@ impl Reading {
 
 impl Recorder {
     /// Starts the record: the present counters become the baseline.
-    pub fn begin(&mut self, store: &Store, programs: &Programs) -> Result<(), String> {
+    pub(super) fn begin(&mut self, store: &Store, programs: &Programs) -> Result<(), String> {
         let (api, server) = programs.api_server();
         self.begin_period("");
         self.sample(store, programs, Reading::take(&api, server));
@@ -112,21 +112,21 @@ impl Recorder {
         Ok(())
     }
 
-    pub fn begin_period(&mut self, name: &str) {
+    pub(super) fn begin_period(&mut self, name: &str) {
         self.record.periods.push(Period { name: name.to_owned(), ..Period::default() });
     }
 
-    pub fn mark_skipped(&mut self) {
+    pub(crate) fn mark_skipped(&mut self) {
         self.period().name.push_str(" (skipped)");
     }
 
-    pub fn count_ends(&mut self, lost_elections: u64, members: u64) {
+    pub(crate) fn count_ends(&mut self, lost_elections: u64, members: u64) {
         self.period().lost_elections += lost_elections;
         self.period().ended_members += members;
     }
 
     /// Call this every second, because a process's counters are lost when it ends.
-    pub fn read_processes(&mut self, store: &Store, programs: &Programs) {
+    pub(crate) fn read_processes(&mut self, store: &Store, programs: &Programs) {
         for (pids, is_store) in [(store.pids(), true), (programs.pids(), false)] {
             for (pid, usage) in pids.iter().filter_map(|it| Some((*it, Usage::of(&[*it]).ok()?))) {
                 let grown = usage.cpu - self.cpu.insert(pid, usage.cpu).unwrap_or(0.0);
@@ -141,7 +141,7 @@ impl Recorder {
     }
 
     /// Records a sample. Counters that cannot be read now are added to a later sample.
-    pub fn sample(&mut self, store: &Store, programs: &Programs, reading: Reading) {
+    pub(super) fn sample(&mut self, store: &Store, programs: &Programs, reading: Reading) {
         // The server may have been restarted during the reading.
         let counters = reading.counters.filter(|_| reading.server == programs.api_server().1);
         let grown = counters.map(|now| self.growth(reading.server, now)).unwrap_or_default();
@@ -161,7 +161,12 @@ impl Recorder {
         self.next.memory = 0.0;
     }
 
-    pub fn finish(self, size: Size, time: Duration, [rollouts, lists]: [Calls; 2]) -> Record {
+    pub(super) fn finish(
+        self,
+        size: Size,
+        time: Duration,
+        [rollouts, lists]: [Calls; 2],
+    ) -> Record {
         Record { size, planned_seconds: time.as_secs_f64(), rollouts, lists, ..self.record }
     }
 

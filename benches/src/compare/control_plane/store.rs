@@ -41,7 +41,12 @@ pub(super) struct Store {
 
 impl Store {
     /// Chooses folders and addresses. Empties `logs`, which receives the members' logs at the end.
-    pub fn place(side: Side, binary: &Path, run: &Run<'_>, logs: &Path) -> Result<Store, String> {
+    pub(super) fn place(
+        side: Side,
+        binary: &Path,
+        run: &Run<'_>,
+        logs: &Path,
+    ) -> Result<Store, String> {
         if logs.exists() {
             fs::remove_dir_all(logs).map_err(at(logs))?;
         }
@@ -74,7 +79,7 @@ impl Store {
     }
 
     /// Starts a new cluster, which is empty or has the content of a snapshot.
-    pub fn begin(&mut self, snapshot: Option<&Path>) -> Result<(), String> {
+    pub(super) fn begin(&mut self, snapshot: Option<&Path>) -> Result<(), String> {
         for (at, snapshot) in (0..MEMBERS).filter_map(|at| Some((at, snapshot?))) {
             let mut restore = tool(self.side, &self.members.layout.binary, "etcdutl");
             restore.args(["snapshot", "restore"]).arg(snapshot).args(self.members.identity(at));
@@ -84,41 +89,41 @@ impl Store {
         (0..MEMBERS).try_for_each(|at| patiently(|| self.answers(at)))
     }
 
-    pub fn client_urls(&self) -> String {
+    pub(super) fn client_urls(&self) -> String {
         Vec::from_iter((0..MEMBERS).map(|at| self.members.client_url(at))).join(",")
     }
 
-    pub fn pids(&self) -> Vec<u32> {
+    pub(super) fn pids(&self) -> Vec<u32> {
         self.members.pids()
     }
 
     /// The disk space of the largest member.
-    pub fn disk_bytes(&self) -> u64 {
+    pub(super) fn disk_bytes(&self) -> u64 {
         (0..MEMBERS).map(|at| disk::bytes_below(&self.data_dir(at))).max().unwrap_or(0)
     }
 
     /// The highest revision that a member knows.
-    pub fn revision(&self) -> Option<u64> {
+    pub(super) fn revision(&self) -> Option<u64> {
         (0..MEMBERS).filter_map(|at| self.status(at).ok()).map(|status| status.revision).max()
     }
 
-    pub fn leader(&self) -> Result<usize, String> {
+    pub(super) fn leader(&self) -> Result<usize, String> {
         let leads = |at: &usize| self.status(*at).is_ok_and(|it| it.member == it.leader);
         (0..MEMBERS).find(leads).ok_or("no member leads".to_owned())
     }
 
-    pub fn follower(&self) -> Result<usize, String> {
+    pub(super) fn follower(&self) -> Result<usize, String> {
         Ok((self.leader()? + 1) % MEMBERS)
     }
 
     /// Succeeds if a member answers a linearizable read.
-    pub fn answers(&self, at: usize) -> Result<(), String> {
+    pub(super) fn answers(&self, at: usize) -> Result<(), String> {
         let address = self.members.layout.client_address(at);
         loadgen::wait_ready(address, self.members.tls(), Duration::ZERO)
     }
 
     /// Sends a signal, and waits for the end of the member.
-    pub fn stop(&mut self, at: usize, signal: Signal) -> Result<(), String> {
+    pub(super) fn stop(&mut self, at: usize, signal: Signal) -> Result<(), String> {
         self.members.signal(at, signal)?;
         let status = self.members.blocking_wait_for_end(at)?;
         match status.success() || status.signal() == Some(signal.as_raw()) {
@@ -127,7 +132,7 @@ impl Store {
         }
     }
 
-    pub fn start(&mut self, at: usize) -> Result<(), String> {
+    pub(super) fn start(&mut self, at: usize) -> Result<(), String> {
         let mut command = match self.groups.get(at) {
             // The member reads its memory limit at startup, so it must join the cgroup first.
             Some(group) => {
@@ -145,7 +150,7 @@ impl Store {
     }
 
     /// Restarts the members that have ended by themselves. Returns how many have just ended.
-    pub fn restart_ended(&mut self) -> Result<u64, String> {
+    pub(crate) fn restart_ended(&mut self) -> Result<u64, String> {
         let mut count = 0;
         for at in 0..MEMBERS {
             if self.members.exit_status(at).is_some() {
@@ -160,7 +165,7 @@ impl Store {
 
     /// Kills a member and deletes its data. Its new disk is a volume, if this user can mount one.
     /// Returns the commands that replace the member in the cluster.
-    pub fn lose_disk(&mut self, member: usize) -> Result<[Command; 2], String> {
+    pub(super) fn lose_disk(&mut self, member: usize) -> Result<[Command; 2], String> {
         let (id, folder) = (self.status(member)?.member, self.data_dir(member));
         self.stop(member, Signal::KILL)?;
         fs::remove_dir_all(&folder).map_err(at(&folder))?;
@@ -174,36 +179,36 @@ impl Store {
         Ok([remove, add])
     }
 
-    pub fn volume(&self) -> Option<&(usize, Volume)> {
+    pub(super) fn volume(&self) -> Option<&(usize, Volume)> {
         self.volume.as_ref()
     }
 
-    pub fn copier(&self) -> Result<Copier, String> {
+    pub(crate) fn copier(&self) -> Result<Copier, String> {
         Copier::connect(self.members.layout.client_address(0), self.members.tls())
     }
 
     /// Deletes Kubernetes' leases, so that newly started programs need not wait for them to expire.
-    pub fn forget_leaders(&self) -> Result<(), String> {
+    pub(crate) fn forget_leaders(&self) -> Result<(), String> {
         output_of(self.ctl(0).args(["del", "--prefix", "/registry/leases/"])).map(drop)
     }
 
-    pub fn compact(&self) -> Result<(), String> {
+    pub(super) fn compact(&self) -> Result<(), String> {
         let revision = self.revision().ok_or("no member answers")?.to_string();
         output_of(self.ctl(0).args(["compact", "--physical", &revision])).map(drop)
     }
 
-    pub fn save(&self, file: &Path) -> Result<(), String> {
+    pub(super) fn save(&self, file: &Path) -> Result<(), String> {
         output_of(&mut self.save_command(0, file)).map(drop)
     }
 
-    pub fn save_command(&self, at: usize, file: &Path) -> Command {
+    pub(crate) fn save_command(&self, at: usize, file: &Path) -> Command {
         let mut command = self.ctl(at);
         command.args(["--command-timeout=10m", "snapshot", "save"]).arg(file);
         command
     }
 
     /// A folder that is removed with the members.
-    pub fn folder(&self) -> &Path {
+    pub(super) fn folder(&self) -> &Path {
         &self.members.layout.dir
     }
 

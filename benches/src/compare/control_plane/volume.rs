@@ -18,7 +18,7 @@ pub(super) struct Volume {
 
 impl Volume {
     /// Mounts an empty file system on `folder`. Returns `None` if this user cannot.
-    pub fn mount(folder: &Path) -> Option<Volume> {
+    pub(super) fn mount(folder: &Path) -> Option<Volume> {
         let image = folder.with_extension("image");
         fs::create_dir_all(folder).and_then(|()| File::create(&image)?.set_len(BYTES)).ok()?;
         let make = ["-q", "-m", "0", "-E", "lazy_itable_init=0,lazy_journal_init=0"];
@@ -28,7 +28,7 @@ impl Volume {
     }
 
     /// Fills all free space. Call this repeatedly, because the member frees some.
-    pub fn fill(&self) -> Result<(), String> {
+    pub(super) fn fill(&self) -> Result<(), String> {
         let path = self.filler();
         let file = File::options().create(true).append(true).open(&path).map_err(at(&path))?;
         let (mut len, mut step) = (file.metadata().map_err(at(&path))?.len(), BYTES);
@@ -41,11 +41,11 @@ impl Volume {
         Ok(())
     }
 
-    pub fn free(&self) -> Result<(), String> {
+    pub(super) fn free(&self) -> Result<(), String> {
         fs::remove_file(self.filler()).map_err(at(&self.folder))
     }
 
-    pub fn data_dir(&self) -> PathBuf {
+    pub(super) fn data_dir(&self) -> PathBuf {
         self.folder.join("data")
     }
 

@@ -34,7 +34,7 @@ pub(super) struct Calls {
 
 impl Size {
     /// Rounds both numbers up, so that all cells are equal and hold only whole deployments.
-    pub fn new(nodes: u64, pods: u64) -> Result<Size, String> {
+    pub(super) fn new(nodes: u64, pods: u64) -> Result<Size, String> {
         let cells = Size { nodes, pods }.cells();
         if !(1..=CELLS_MAX).contains(&cells) {
             return Err(format!("--objects must be 1 to {}", CELLS_MAX * CELL_PODS_MAX));
@@ -47,11 +47,11 @@ impl Size {
         }
     }
 
-    pub fn cells(self) -> u64 {
+    pub(super) fn cells(self) -> u64 {
         self.pods.div_ceil(CELL_PODS_MAX)
     }
 
-    pub fn cell(self) -> Size {
+    pub(super) fn cell(self) -> Size {
         Size { nodes: self.nodes / self.cells(), pods: self.pods / self.cells() }
     }
 

@@ -152,7 +152,12 @@ pub(super) struct Store {
 
 impl Store {
     /// Starts a cluster below `data`, loads the pods, and halts it.
-    pub fn load(side: Side, binary: &Path, data: &Path, size: Size) -> Result<Store, String> {
+    pub(super) fn load(
+        side: Side,
+        binary: &Path,
+        data: &Path,
+        size: Size,
+    ) -> Result<Store, String> {
         let cluster = Cluster::start_large(side, binary, data, size.members)?;
         let store = Store { cluster, size, runs: 0 };
         let load = Config { conns: 2, inflight: 4, ..store.config(Op::Load) };
@@ -161,7 +166,7 @@ impl Store {
         Ok(store)
     }
 
-    pub fn measure(&mut self, row: &Row) -> Result<Measured, String> {
+    pub(super) fn measure(&mut self, row: &Row) -> Result<Measured, String> {
         self.cluster.check_alive()?;
         self.cluster.go_on()?;
         // Members that were halted may first elect a leader. `restart` waits for that.

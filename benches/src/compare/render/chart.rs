@@ -9,14 +9,14 @@ const RIGHT: f64 = 24.0;
 const TOP: f64 = 48.0;
 const BOTTOM: f64 = 52.0;
 
-pub struct Series {
+pub(crate) struct Series {
     pub name: &'static str,
     pub colour: &'static str,
     /// The points. Values that are not above zero are not drawn.
     pub points: Vec<(f64, f64)>,
 }
 
-pub struct Chart<'a> {
+pub(crate) struct Chart<'a> {
     pub title: &'a str,
     pub x_label: &'a str,
     pub y_label: &'a str,
@@ -57,7 +57,7 @@ impl Axis {
 }
 
 impl Chart<'_> {
-    pub fn svg(&self) -> String {
+    pub(crate) fn svg(&self) -> String {
         let mut svg = self.titled();
         let points = || self.series.iter().flat_map(|series| &series.points);
         let drawn = || points().filter(|(x, y)| *x > 0.0 && *y > 0.0);

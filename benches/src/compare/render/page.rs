@@ -24,7 +24,7 @@ const BARS: [(Metric, &str); 4] = [
 
 /// Draws how many times better Holdfast is, on a logarithmic scale: throughput, p99, CPU, and facts
 /// (single numbers).
-pub fn picture(outcome: &Outcome) -> String {
+pub(crate) fn picture(outcome: &Outcome) -> String {
     let height: f64 = outcome.lines.iter().map(height_of).sum();
     let mut svg = Svg::new(RIGHT + 180.0, TOP + height + 20.0);
     svg.words((12.0, 22.0), Anchor::Start, 15.0, "Holdfast against etcd: times better");
@@ -85,7 +85,7 @@ fn x_of(times: f64) -> f64 {
 }
 
 /// An HTML page with the machine, the picture and the table.
-pub fn html(outcome: &Outcome) -> String {
+pub(crate) fn html(outcome: &Outcome) -> String {
     let machine = outcome.machine.iter().map(|(name, value)| {
         format!("<tr><td>{}</td><td>{}</td></tr>\n", escape(name), escape(value))
     });

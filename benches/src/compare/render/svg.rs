@@ -2,36 +2,36 @@
 
 use std::fmt::Write;
 
-pub const ETCD: &str = "#8a8f98";
-pub const HOLDFAST: &str = "#1f6feb";
+pub(crate) const ETCD: &str = "#8a8f98";
+pub(crate) const HOLDFAST: &str = "#1f6feb";
 
-pub struct Svg {
+pub(crate) struct Svg {
     width: f64,
     height: f64,
     body: String,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub enum Anchor {
+pub(crate) enum Anchor {
     Start,
     Middle,
     End,
 }
 
 impl Svg {
-    pub fn new(width: f64, height: f64) -> Svg {
+    pub(crate) fn new(width: f64, height: f64) -> Svg {
         Svg { width, height, body: String::new() }
     }
 
     /// Draws a bar whose upper left corner is at `(x, y)`.
-    pub fn bar(&mut self, (x, y): (f64, f64), (width, height): (f64, f64), colour: &str) {
+    pub(crate) fn bar(&mut self, (x, y): (f64, f64), (width, height): (f64, f64), colour: &str) {
         self.push(&format!(
             "<rect x=\"{x:.1}\" y=\"{y:.1}\" width=\"{width:.1}\" height=\"{height:.1}\" \
              fill=\"{colour}\"/>"
         ));
     }
 
-    pub fn line(&mut self, points: &[(f64, f64)], colour: &str, width: f64) {
+    pub(crate) fn line(&mut self, points: &[(f64, f64)], colour: &str, width: f64) {
         let points: String = points.iter().map(|(x, y)| format!("{x:.1},{y:.1} ")).collect();
         self.push(&format!(
             "<polyline points=\"{}\" fill=\"none\" stroke=\"{colour}\" stroke-width=\"{width}\"/>",
@@ -39,11 +39,11 @@ impl Svg {
         ));
     }
 
-    pub fn dot(&mut self, (x, y): (f64, f64), colour: &str) {
+    pub(crate) fn dot(&mut self, (x, y): (f64, f64), colour: &str) {
         self.push(&format!("<circle cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"3\" fill=\"{colour}\"/>"));
     }
 
-    pub fn words(&mut self, (x, y): (f64, f64), anchor: Anchor, size: f64, words: &str) {
+    pub(crate) fn words(&mut self, (x, y): (f64, f64), anchor: Anchor, size: f64, words: &str) {
         let anchor = match anchor {
             Anchor::Start => "start",
             Anchor::Middle => "middle",
@@ -59,7 +59,7 @@ impl Svg {
         writeln!(self.body, "{element}").expect("memory takes it");
     }
 
-    pub fn finish(self) -> String {
+    pub(crate) fn finish(self) -> String {
         let (width, height, body) = (self.width, self.height, self.body);
         format!(
             "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {height}\" \
@@ -69,7 +69,7 @@ impl Svg {
     }
 }
 
-pub fn escape(words: &str) -> String {
+pub(crate) fn escape(words: &str) -> String {
     words.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 

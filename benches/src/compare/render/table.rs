@@ -6,7 +6,7 @@ use crate::compare::outcome::{Kind, Line, Outcome};
 use crate::compare::stats::{Metric, Summary};
 
 /// The tables of an outcome: workloads, then facts (single numbers), then the cases where etcd is better.
-pub fn text(outcome: &Outcome) -> String {
+pub(crate) fn text(outcome: &Outcome) -> String {
     let mut text = String::new();
     for members in member_counts(outcome) {
         let rows = rows(outcome, members);
@@ -90,7 +90,7 @@ fn facts(outcome: &Outcome, members: usize) -> Vec<Vec<String>> {
 }
 
 /// A median, and its spread if there is one: `14919 ±6%`.
-pub fn value_text(summary: Option<Summary>) -> String {
+pub(crate) fn value_text(summary: Option<Summary>) -> String {
     let Some(summary) = summary else { return "–".to_owned() };
     let median = number_text(summary.median);
     match summary.spread() * 100.0 {
@@ -101,7 +101,7 @@ pub fn value_text(summary: Option<Summary>) -> String {
 
 /// A ratio as text: `7.53x`, or `1/12.3` if it is below 1. The lowest and the highest ratio of any
 /// pair of runs follow. `~` means that this range includes 1.
-pub fn ratio_text(ratio: &Summary) -> String {
+pub(crate) fn ratio_text(ratio: &Summary) -> String {
     let mark = if ratio.says_nothing() && ratio.low < ratio.high { "~" } else { "" };
     let median = times_text(ratio.median);
     if ratio.low < ratio.high {
@@ -120,7 +120,7 @@ fn times_text(ratio: f64) -> String {
 }
 
 /// Formats a number with about three significant digits.
-pub fn number_text(number: f64) -> String {
+pub(crate) fn number_text(number: f64) -> String {
     match number.abs() {
         100.0.. => format!("{number:.0}"),
         10.0.. => format!("{number:.1}"),

@@ -33,7 +33,7 @@ struct Trial<'a> {
 }
 
 /// Measures both sides, and prints a table. Returns whether all runs were free of errors.
-pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
+pub(crate) fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
     let objects = options.objects.unwrap_or(if options.quick { 100_000 } else { 2_000_000 });
     let value_bytes = options.value_bytes.into();
     let mut table = Table::new(HEAD, setting);

@@ -32,12 +32,12 @@ const ROWS: [(&str, u32, &str); 7] = [
     ("serializable-1000", 1000, "range YOUR_KEY --consistency=s"),
 ];
 
-pub fn ids() -> impl Iterator<Item = &'static str> {
+pub(crate) fn ids() -> impl Iterator<Item = &'static str> {
     ROWS.iter().map(|(id, ..)| *id)
 }
 
 /// Measures both sides, and prints a table. Returns whether all runs were free of errors.
-pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
+pub(crate) fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
     let mut table = Table::new(HEAD, setting);
     for (id, clients, command) in ROWS.into_iter().filter(|row| is_named(row.0, &options.rows)) {
         for side in (0..options.rounds.unwrap_or(1)).flat_map(|round| setting.in_order(round)) {

@@ -67,7 +67,7 @@ pub(in crate::compare) fn ids() -> impl Iterator<Item = &'static str> {
 }
 
 /// Measures both sides, and prints a table. Returns whether every answer was correct.
-pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
+pub(crate) fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
     let names = String::from_iter(setting.sides.iter().flat_map(|it| [it.0.name(), ", CPU ms | "]));
     let lines = "---|".repeat(setting.sides.len());
     let mut table = Table::new(&format!("| job | {}\n|---|{lines}\n", names.trim_end()), setting);

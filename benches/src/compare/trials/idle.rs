@@ -17,7 +17,7 @@ use crate::compare::rows::is_named;
 use crate::compare::{Options, Setting, disk};
 use crate::loadgen::{self, Config, Footprint, Op, Tls, Usage};
 
-pub const IDS: [&str; 2] = ["one", "many"];
+pub(crate) const IDS: [&str; 2] = ["one", "many"];
 
 const MEMBERS: usize = 3;
 const KEYS: u64 = 200;
@@ -37,7 +37,7 @@ struct Trial<'a> {
 }
 
 /// Measures both sides, and prints a table. Returns whether all runs were free of errors.
-pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
+pub(crate) fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
     let mut table = Table::new(HEAD, setting);
     let shortened = |full: u32| if options.quick { full / 10 } else { full };
     for id in IDS.into_iter().filter(|id| is_named(id, &options.rows)) {

@@ -64,13 +64,13 @@ struct Results {
 }
 
 /// The names for `--rows`.
-pub fn ids() -> impl Iterator<Item = &'static str> {
+pub(crate) fn ids() -> impl Iterator<Item = &'static str> {
     FLOODS.iter().map(|(_, id, _)| *id)
 }
 
 /// Measures both sides, and prints a table. Returns whether Holdfast's quiet client was unharmed: it
 /// got no error, kept its lease, and saw no election and no failed health check.
-pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
+pub(crate) fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
     let group = options.control_group.as_deref();
     let usual = if group.is_some() { 600.0 } else { 30.0 };
     let seconds = options.seconds.unwrap_or(if options.quick { usual / 6.0 } else { usual });

@@ -25,7 +25,7 @@ use crate::compare::rows::{as_pods, is_named};
 use crate::compare::{Options, Setting, disk};
 use crate::loadgen::{self, Config, Kind, Op, Tally, Usage};
 
-pub const IDS: [&str; 2] = ["million", "large"];
+pub(crate) const IDS: [&str; 2] = ["million", "large"];
 
 const HEAD: &str = "| pods | server | delay | until it votes | snapshots | its files | updates: p99 | failed calls \
                     | most memory of a member |\n|---|---|---|---|---|---|---|---|---|\n";
@@ -43,7 +43,7 @@ struct Trial<'a> {
 }
 
 /// Measures both sides, and prints a table. Returns whether all runs were free of errors.
-pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
+pub(crate) fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
     let mut table = Table::new(HEAD, setting);
     for id in IDS.into_iter().filter(|id| is_named(id, &options.rows)) {
         let mut pods = Config { alike: id == "large", ..Config::new(Op::Put, &[]) };

@@ -62,7 +62,7 @@ struct Soak {
 }
 
 /// Measures both sides, and prints a table. Returns whether Holdfast passes (see the law at the top).
-pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
+pub(crate) fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
     let seconds = options.seconds.unwrap_or(if options.quick { 120.0 } else { 4800.0 });
     let time =
         Duration::try_from_secs_f64(seconds).map_err(|error| format!("--seconds: {error}"))?;

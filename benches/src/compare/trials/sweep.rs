@@ -73,12 +73,12 @@ const MARGIN: f64 = 40.0;
 /// The results of one side for the amounts of a series.
 type Series = (Side, Vec<Result<Counts, String>>);
 
-pub fn ids() -> impl Iterator<Item = &'static str> {
+pub(crate) fn ids() -> impl Iterator<Item = &'static str> {
     SWEEPS.iter().flat_map(|sweep| sweep.ids)
 }
 
 /// Measures both sides, prints a table, and draws the failed puts. Returns whether all points were measured.
-pub fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
+pub(crate) fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
     let length = Duration::from_secs_f64(options.seconds.unwrap_or(30.0));
     let control_group = options.control_group.as_deref();
     let mut table = Table::new(HEAD, setting);

@@ -95,7 +95,7 @@ pub(in crate::loadgen) struct Conn {
 impl Conn {
     /// Connects, and prepares the client's first frames. `number` is the connection's number in its
     /// thread.
-    pub fn open(
+    pub(crate) fn open(
         address: SocketAddr,
         tls: Option<&Tls>,
         slots: usize,
@@ -134,33 +134,39 @@ impl Conn {
     }
 
     /// Lets all calls carry a token. Call this before the first call.
-    pub fn set_token(&mut self, token: Option<&str>) {
+    pub(crate) fn set_token(&mut self, token: Option<&str>) {
         self.encoder.token = token.map(str::to_owned);
     }
 
     /// Passes all answers to [`Answers::bytes`] without reassembly, so their size costs no memory.
-    pub fn join_no_messages(&mut self) {
+    pub(crate) fn join_no_messages(&mut self) {
         self.joins_messages = false;
     }
 
-    pub fn number(&self) -> usize {
+    pub(crate) fn number(&self) -> usize {
         self.number
     }
 
-    pub fn slots(&self) -> usize {
+    pub(crate) fn slots(&self) -> usize {
         self.slots.len()
     }
 
-    pub fn socket(&self) -> &TcpStream {
+    pub(crate) fn socket(&self) -> &TcpStream {
         self.socket.tcp()
     }
 
-    pub fn is_closed(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         self.closed
     }
 
     /// Starts a call in an idle slot; `fill` writes the request message.
-    pub fn call(&mut self, slot: usize, call: Call, says: Says, fill: impl FnOnce(&mut Vec<u8>)) {
+    pub(crate) fn call(
+        &mut self,
+        slot: usize,
+        call: Call,
+        says: Says,
+        fill: impl FnOnce(&mut Vec<u8>),
+    ) {
         let state = &mut self.slots[slot];
         state.out.clear();
         state.partial.clear();
@@ -176,14 +182,14 @@ impl Conn {
     }
 
     /// Sends a further message on the open stream of a slot.
-    pub fn say(&mut self, slot: usize, fill: impl FnOnce(&mut Vec<u8>)) {
+    pub(crate) fn say(&mut self, slot: usize, fill: impl FnOnce(&mut Vec<u8>)) {
         frame::put_grpc(&mut self.slots[slot].out, fill);
         self.pump(slot);
     }
 
     /// Handles a ready socket: reads its data, passes the answers on, and sends the requests that
     /// follow.
-    pub fn ready(&mut self, writable: bool, readable: bool, answers: &mut impl Answers) {
+    pub(crate) fn ready(&mut self, writable: bool, readable: bool, answers: &mut impl Answers) {
         self.writable |= writable;
         if self.closed {
             return;
@@ -195,7 +201,7 @@ impl Conn {
     }
 
     /// Sends the waiting data, as far as the socket takes it.
-    pub fn flush(&mut self, answers: &mut impl Answers) {
+    pub(crate) fn flush(&mut self, answers: &mut impl Answers) {
         while self.writable && (self.written < self.output.len() || self.socket.holds()) {
             match self.socket.write(&self.output[self.written..]) {
                 Ok(count) => self.written += count,
@@ -223,7 +229,7 @@ impl Conn {
         }
     }
 
-    pub fn may_begin(&self) -> bool {
+    pub(crate) fn may_begin(&self) -> bool {
         self.settled && self.streams.len() < self.streams_max
     }
 

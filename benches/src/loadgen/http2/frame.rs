@@ -63,7 +63,7 @@ impl Call {
         Call::Defragment,
     ];
 
-    pub fn path(self) -> &'static str {
+    pub(crate) fn path(self) -> &'static str {
         match self {
             Call::Put => "/etcdserverpb.KV/Put",
             Call::Range => "/etcdserverpb.KV/Range",
@@ -84,7 +84,7 @@ impl Call {
         }
     }
 
-    pub fn of(path: &[u8]) -> Option<Call> {
+    pub(crate) fn of(path: &[u8]) -> Option<Call> {
         Call::ALL.into_iter().find(|call| call.path().as_bytes() == path)
     }
 }
@@ -98,7 +98,7 @@ pub(in crate::loadgen) struct Frame<'a> {
 }
 
 impl Frame<'_> {
-    pub fn is(&self, flag: u8) -> bool {
+    pub(crate) fn is(&self, flag: u8) -> bool {
         self.flags & flag != 0
     }
 }

@@ -18,7 +18,7 @@ pub(in crate::loadgen) struct Head {
 
 impl Head {
     /// Decodes a header block. `decoder` must have decoded all earlier ones of the connection.
-    pub fn decode(decoder: &mut Decoder, block: &[u8]) -> Result<Head, String> {
+    pub(crate) fn decode(decoder: &mut Decoder, block: &[u8]) -> Result<Head, String> {
         let mut head = Head::default();
         let decoded = decoder.decode(block, usize::MAX, |field| head.take(field));
         decoded.map_err(|error| error.text().to_owned())?;
@@ -49,11 +49,11 @@ pub(in crate::loadgen) struct Encoder {
 }
 
 impl Encoder {
-    pub fn new(is_secure: bool) -> Encoder {
+    pub(crate) fn new(is_secure: bool) -> Encoder {
         Encoder { sent: Vec::new(), indexing: true, is_secure, token: None }
     }
 
-    pub fn request(&mut self, out: &mut Vec<u8>, authority: &str, path: &'static str) {
+    pub(crate) fn request(&mut self, out: &mut Vec<u8>, authority: &str, path: &'static str) {
         out.push(0x83); // :method POST
         out.push(if self.is_secure { 0x87 } else { 0x86 }); // :scheme https, or http
         self.field(out, path, Name::Static(4), path);

@@ -23,18 +23,18 @@ pub(in crate::loadgen) struct Socket {
 }
 
 impl Socket {
-    pub fn new(tcp: TcpStream, session: Option<Connection>) -> io::Result<Socket> {
+    pub(crate) fn new(tcp: TcpStream, session: Option<Connection>) -> io::Result<Socket> {
         tcp.set_nodelay(true)?;
         tcp.set_nonblocking(true)?;
         Ok(Socket { tcp, records: session.map(Records::new).map(Box::new) })
     }
 
-    pub fn tcp(&self) -> &TcpStream {
+    pub(crate) fn tcp(&self) -> &TcpStream {
         &self.tcp
     }
 
     /// Reads the data that has arrived. If `into` is not filled, nothing is left to read (law 1).
-    pub fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+    pub(crate) fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         match &mut self.records {
             Some(records) => records.read(&mut self.tcp, into),
             None => self.tcp.read(into),
@@ -42,7 +42,7 @@ impl Socket {
     }
 
     /// Writes as much as the system takes. Some data may stay buffered until the next write (law 2).
-    pub fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+    pub(crate) fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match &mut self.records {
             Some(records) => records.write(&mut self.tcp, bytes),
             None => self.tcp.write(bytes),
@@ -50,7 +50,7 @@ impl Socket {
     }
 
     /// Whether data waits to be sent: data of an earlier write, or messages of TLS itself.
-    pub fn holds(&self) -> bool {
+    pub(crate) fn holds(&self) -> bool {
         self.records.as_ref().is_some_and(|records| records.session.wants_write())
     }
 }

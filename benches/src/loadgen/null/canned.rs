@@ -23,7 +23,7 @@ pub(super) struct Canned {
 }
 
 impl Canned {
-    pub fn new(config: &Config) -> Canned {
+    pub(super) fn new(config: &Config) -> Canned {
         let pattern = Pattern::new(config.val_size.max(config.val_max));
         let mut key = Vec::new();
         name_key(&mut key, config, 0);
@@ -56,7 +56,7 @@ impl Canned {
     }
 
     /// Returns the answer to a request, and whether the request counts as a write.
-    pub fn answer(&mut self, call: Call, request: &[u8]) -> (&[u8], bool) {
+    pub(super) fn answer(&mut self, call: Call, request: &[u8]) -> (&[u8], bool) {
         let changes = matches!(call, Call::Put | Call::Txn | Call::DeleteRange);
         self.revision += u64::from(changes);
         let answer = match call {
@@ -75,7 +75,7 @@ impl Canned {
         (answer, changes)
     }
 
-    pub fn event(&self) -> &[u8] {
+    pub(super) fn event(&self) -> &[u8] {
         &self.event
     }
 }

@@ -51,7 +51,7 @@ pub(super) struct Peer {
 }
 
 impl Peer {
-    pub fn new(socket: Socket) -> Peer {
+    pub(super) fn new(socket: Socket) -> Peer {
         let mut output = Vec::new();
         frame(&mut output, 6, frame::SETTINGS, 0, 0);
         output.extend_from_slice(&[0, 4]);
@@ -74,7 +74,7 @@ impl Peer {
         }
     }
 
-    pub fn attend(&mut self, writable: bool, canned: &mut Canned) -> Noticed {
+    pub(crate) fn attend(&mut self, writable: bool, canned: &mut Canned) -> Noticed {
         let mut noticed = Noticed::default();
         self.writable |= writable;
         while self.open {
@@ -99,13 +99,13 @@ impl Peer {
     }
 
     /// Sends a message on a stream that stays open.
-    pub fn tell(&mut self, stream: u32, message: &[u8]) {
+    pub(super) fn tell(&mut self, stream: u32, message: &[u8]) {
         if self.open {
             put_data(&mut self.output, stream, message);
         }
     }
 
-    pub fn flush(&mut self) {
+    pub(super) fn flush(&mut self) {
         while self.open
             && self.writable
             && (self.written < self.output.len() || self.socket.holds())

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::Checker;
 use crate::faults::history::{Answer, Call, Consistency, Operation, Outcome, Txn, Version};
 
-pub fn pair(key: &str, value: &str, revision: i64) -> Version {
+pub(super) fn pair(key: &str, value: &str, revision: i64) -> Version {
     Version {
         key: key.into(),
         value: Some(value.into()),
@@ -16,7 +16,7 @@ pub fn pair(key: &str, value: &str, revision: i64) -> Version {
     }
 }
 
-pub fn call(call: Call, revision: i64, seen: &[Version]) -> Operation {
+pub(super) fn call(call: Call, revision: i64, seen: &[Version]) -> Operation {
     let mut answer = Answer { revision, seen: seen.to_vec(), ..Answer::default() };
     if let Call::Txn(Txn { writes, lease, .. }) = &call {
         let version =
@@ -27,36 +27,36 @@ pub fn call(call: Call, revision: i64, seen: &[Version]) -> Operation {
     Operation { client: 0, member: 0, began, ended, call, outcome }
 }
 
-pub fn txn(txn: Txn, revision: i64, seen: &[Version]) -> Operation {
+pub(super) fn txn(txn: Txn, revision: i64, seen: &[Version]) -> Operation {
     call(Call::Txn(txn), revision, seen)
 }
 
-pub fn put(key: &str, value: &str, revision: i64) -> Operation {
+pub(super) fn put(key: &str, value: &str, revision: i64) -> Operation {
     txn(Txn::put(key.into(), value.into()), revision, &[])
 }
 
-pub fn delete(key: &str, revision: i64) -> Operation {
+pub(super) fn delete(key: &str, revision: i64) -> Operation {
     txn(Txn::delete(key.into()), revision, &[])
 }
 
-pub fn get(key: &str, revision: i64, seen: &[Version]) -> Operation {
+pub(super) fn get(key: &str, revision: i64, seen: &[Version]) -> Operation {
     call(Call::Get { key: key.into() }, revision, seen)
 }
 
-pub fn list(prefix: &str, revision: i64, seen: &[Version]) -> Operation {
+pub(super) fn list(prefix: &str, revision: i64, seen: &[Version]) -> Operation {
     let consistency = Consistency::Linearizable;
     call(Call::List { prefix: prefix.into(), consistency }, revision, seen)
 }
 
-pub fn watch(prefix: &str, from: i64, to: i64, events: &[Version]) -> Operation {
+pub(super) fn watch(prefix: &str, from: i64, to: i64, events: &[Version]) -> Operation {
     call(Call::Watch { prefix: prefix.into(), from }, to, events)
 }
 
-pub fn unknown(operation: Operation) -> Operation {
+pub(super) fn unknown(operation: Operation) -> Operation {
     Operation { outcome: Outcome::Unknown("timeout".into()), ..operation }
 }
 
-pub fn missed(mut operation: Operation) -> Operation {
+pub(super) fn missed(mut operation: Operation) -> Operation {
     if let Outcome::Answered(answer) = &mut operation.outcome {
         answer.has_missed = true;
         answer.written.clear();
@@ -65,13 +65,13 @@ pub fn missed(mut operation: Operation) -> Operation {
 }
 
 /// Sets the times of an operation, in milliseconds.
-pub fn during(operation: Operation, began: u64, ended: u64) -> Operation {
+pub(super) fn during(operation: Operation, began: u64, ended: u64) -> Operation {
     let (began, ended) = (Duration::from_millis(began), Duration::from_millis(ended));
     Operation { began, ended, ..operation }
 }
 
 /// Gives consecutive times to the operations that have none.
-pub fn in_order(operations: impl IntoIterator<Item = Operation>) -> Vec<Operation> {
+pub(super) fn in_order(operations: impl IntoIterator<Item = Operation>) -> Vec<Operation> {
     let timed = |(at, operation): (u64, Operation)| match operation.ended.is_zero() {
         true => during(operation, 10 * at, 10 * at + 5),
         false => operation,
@@ -80,14 +80,14 @@ pub fn in_order(operations: impl IntoIterator<Item = Operation>) -> Vec<Operatio
 }
 
 #[track_caller]
-pub fn legal(checker: &Checker, operations: impl IntoIterator<Item = Operation>) {
+pub(super) fn legal(checker: &Checker, operations: impl IntoIterator<Item = Operation>) {
     let verdict = (checker.check)(&in_order(operations));
     assert!(verdict.judged > 0 && verdict.anomalies.is_empty(), "{verdict:?}");
 }
 
 /// Asserts that there is one anomaly, which has this text. Returns the operations that show it.
 #[track_caller]
-pub fn only(
+pub(super) fn only(
     checker: &Checker,
     operations: impl IntoIterator<Item = Operation>,
     text: &str,

@@ -12,7 +12,7 @@ pub(super) type Known<'a> = (&'a Version, usize);
 pub(super) struct Timeline<'a>(BTreeMap<&'a str, BTreeMap<i64, Known<'a>>>);
 
 impl<'a> Timeline<'a> {
-    pub fn of(history: &'a [Operation]) -> Timeline<'a> {
+    pub(super) fn of(history: &'a [Operation]) -> Timeline<'a> {
         let mut keys: BTreeMap<&str, BTreeMap<i64, Known<'_>>> = BTreeMap::new();
         for (at, _, answer) in answers(history) {
             for version in answer.written.iter().chain(&answer.seen) {
@@ -23,13 +23,13 @@ impl<'a> Timeline<'a> {
         Timeline(keys)
     }
 
-    pub fn keys(&self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
+    pub(super) fn keys(&self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
         let from_prefix = self.0.range(prefix..).map(|(key, _)| *key);
         from_prefix.take_while(move |key| key.starts_with(prefix))
     }
 
     /// The changes of a key from the revision `first` up to and including `last`.
-    pub fn changes(
+    pub(super) fn changes(
         &self,
         key: &str,
         first: i64,
@@ -40,7 +40,7 @@ impl<'a> Timeline<'a> {
     }
 
     /// The last known change of a key up to a revision.
-    pub fn latest(&self, key: &str, revision: i64) -> Option<Known<'a>> {
+    pub(super) fn latest(&self, key: &str, revision: i64) -> Option<Known<'a>> {
         self.changes(key, 0, revision).next_back()
     }
 }

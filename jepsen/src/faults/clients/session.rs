@@ -32,45 +32,45 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub fn new(shared: Rc<Shared>, client: usize) -> Session {
+    pub(super) fn new(shared: Rc<Shared>, client: usize) -> Session {
         let dice = shared.setting.dice.fork(client as u64);
         let member = client % shared.setting.endpoints.addresses.len();
         Session { shared, dice, client, member, wire: None, made: 0 }
     }
 
-    pub fn members(&self) -> usize {
+    pub(super) fn members(&self) -> usize {
         self.shared.setting.endpoints.addresses.len()
     }
 
-    pub fn now(&self) -> Duration {
+    pub(super) fn now(&self) -> Duration {
         self.shared.setting.observer.now()
     }
 
-    pub fn is_ending(&self) -> bool {
+    pub(crate) fn is_ending(&self) -> bool {
         self.shared.is_ending.get()
     }
 
-    pub fn unique_value(&mut self) -> String {
+    pub(crate) fn unique_value(&mut self) -> String {
         self.made += 1;
         format!("{}.{}", self.client, self.made)
     }
 
-    pub fn unique_lease(&mut self) -> i64 {
+    pub(crate) fn unique_lease(&mut self) -> i64 {
         self.made += 1;
         (self.made * 100 + self.client as i64) * 1_000 + self.shared.setting.history as i64
     }
 
-    pub fn move_to(&mut self, member: usize) {
+    pub(super) fn move_to(&mut self, member: usize) {
         (self.member, self.wire) = (member, None);
     }
 
-    pub fn move_on(&mut self) {
+    pub(super) fn move_on(&mut self) {
         let member = self.dice.below(self.members() as u64) as usize;
         self.move_to(member);
     }
 
     /// The connection to the current member. If connecting fails, the client moves to a random member.
-    pub async fn wire(&mut self) -> Option<Wire> {
+    pub(super) async fn wire(&mut self) -> Option<Wire> {
         let setting = &self.shared.setting;
         if self.wire.is_none() {
             let channel = setting.endpoints.connect(self.member).await;
@@ -83,7 +83,7 @@ impl Session {
         self.wire.clone()
     }
 
-    pub async fn call(&mut self, call: Call) -> Option<Answer> {
+    pub(super) async fn call(&mut self, call: Call) -> Option<Answer> {
         let wire = self.wire().await?;
         let began = self.now();
         let is_whole = matches!(&call, Call::List { prefix, .. } if prefix.is_empty());
@@ -107,17 +107,17 @@ impl Session {
         answer
     }
 
-    pub async fn txn(&mut self, txn: Txn) -> Option<Answer> {
+    pub(super) async fn txn(&mut self, txn: Txn) -> Option<Answer> {
         self.call(Call::Txn(txn)).await
     }
 
-    pub async fn list(&mut self, prefix: &str) -> Option<Answer> {
+    pub(super) async fn list(&mut self, prefix: &str) -> Option<Answer> {
         let consistency = Consistency::Linearizable;
         self.call(Call::List { prefix: prefix.to_owned(), consistency }).await
     }
 
     /// Records an operation that ends now.
-    pub fn record(&self, began: Duration, call: Call, outcome: Outcome) {
+    pub(super) fn record(&self, began: Duration, call: Call, outcome: Outcome) {
         let (client, member, ended) = (self.client, self.member, self.now());
         if let Some(text) = false_refusal(&call, &outcome, &self.shared.setting.observer) {
             let text = format!("m{} at {ended:.3?}: {text}", member + 1);

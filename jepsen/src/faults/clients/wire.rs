@@ -29,11 +29,11 @@ pub(super) struct Wire {
 }
 
 impl Wire {
-    pub fn new(channel: Channel, history: usize) -> Wire {
+    pub(super) fn new(channel: Channel, history: usize) -> Wire {
         Wire { channel, root: format!("h{history}/") }
     }
 
-    pub async fn send(&self, call: &Call) -> Result<Answer, Status> {
+    pub(super) async fn send(&self, call: &Call) -> Result<Answer, Status> {
         let mut leases = LeaseClient::new(self.channel.clone());
         let mut locks = LockClient::new(self.channel.clone());
         match call {
@@ -72,7 +72,7 @@ impl Wire {
     }
 
     /// Opens a watch. The sender takes further requests for its stream.
-    pub async fn watch(
+    pub(super) async fn watch(
         &self,
         prefix: &str,
         start_revision: i64,
@@ -87,7 +87,7 @@ impl Wire {
         Ok((sender, watches.watch(ReceiverStream::new(requests)).await?.into_inner()))
     }
 
-    pub fn event(&self, event: &Event) -> Version {
+    pub(super) fn event(&self, event: &Event) -> Version {
         let pair = self.pair(&event.kv.clone().unwrap_or_default());
         if event.r#type() == EventType::Delete { Version { value: None, ..pair } } else { pair }
     }

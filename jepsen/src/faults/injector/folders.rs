@@ -28,7 +28,7 @@ pub(super) enum Mistake {
 
 impl Mistake {
     /// The member that must not start, because its path does not lead to its data.
-    pub fn barred(&self) -> Option<usize> {
+    pub(crate) fn barred(&self) -> Option<usize> {
         match self {
             Mistake::Aside { victim, .. } => Some(*victim),
             Mistake::Mounted { .. } => None,

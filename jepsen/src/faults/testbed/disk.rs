@@ -37,13 +37,13 @@ pub(crate) enum Condition {
 pub(crate) struct Disk(Arc<Mutex<Condition>>);
 
 impl Disk {
-    pub fn set(&self, condition: Condition) {
+    pub(crate) fn set(&self, condition: Condition) {
         *self.condition() = condition;
     }
 
     /// Starts a thread that answers the system calls which a seccomp filter intercepts. The thread
     /// ends with the last filtered process.
-    pub fn serve(&self, listener: OwnedFd) {
+    pub(crate) fn serve(&self, listener: OwnedFd) {
         let disk = self.clone();
         std::thread::spawn(move || disk.answer_calls(&listener));
     }

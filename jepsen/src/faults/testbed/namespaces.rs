@@ -24,7 +24,7 @@ pub(crate) struct Namespaces {
 
 impl Namespaces {
     /// Makes the namespaces. The calling thread stays in the router's namespace permanently.
-    pub fn enter(members: usize) -> Result<Namespaces, String> {
+    pub(crate) fn enter(members: usize) -> Result<Namespaces, String> {
         new_namespace()?;
         let forwarding = fs::write("/proc/sys/net/ipv4/ip_forward", "1");
         forwarding.map_err(|cause| format!("the router cannot forward packets: {cause}"))?;
@@ -33,12 +33,12 @@ impl Namespaces {
     }
 
     /// Moves the calling thread into the namespace of a member.
-    pub fn join(&self, at: usize) -> Result<(), String> {
+    pub(crate) fn join(&self, at: usize) -> Result<(), String> {
         kernel::enter_network(&self.members[at]).map_err(|cause| format!("setns: {cause}"))
     }
 
     /// Drops all packets on these links, and on no other link.
-    pub fn cut(&mut self, links: &BTreeSet<Link>) -> Result<(), String> {
+    pub(crate) fn cut(&mut self, links: &BTreeSet<Link>) -> Result<(), String> {
         for link @ (from, to) in self.cut.symmetric_difference(links) {
             let verb = if links.contains(link) { "add" } else { "del" };
             ip(&format!("rule {verb} from {} to {} blackhole", address(*from), address(*to)))?;
@@ -48,7 +48,7 @@ impl Namespaces {
     }
 
     /// Sends the packets on these links through a new relay. A router can have only one.
-    pub fn relay(&self, links: &[Link], shape: Shape) -> Result<Relay, String> {
+    pub(crate) fn relay(&self, links: &[Link], shape: Shape) -> Result<Relay, String> {
         let device = kernel::new_tun(c"relay").map_err(|cause| format!("/dev/net/tun: {cause}"))?;
         // The relay returns packets on another device than the one that leads to their source.
         for device in ["all", "relay"] {

@@ -14,19 +14,19 @@ use crate::faults::programs;
 
 impl Testbed<'_> {
     /// The existing folders of a member. They are all inside the round's folder.
-    pub fn folders(&self, at: usize) -> Vec<PathBuf> {
+    pub(crate) fn folders(&self, at: usize) -> Vec<PathBuf> {
         let folders = [self.cluster.layout.data_dir(at), self.outer_folder(at)];
         folders.into_iter().filter(|folder| folder.exists()).collect()
     }
 
     /// A path that leads to the log of a member.
-    pub fn log_folder(&self, at: usize) -> PathBuf {
+    pub(crate) fn log_folder(&self, at: usize) -> PathBuf {
         self.wal_dir(at).unwrap_or_else(|| self.cluster.layout.member_dir(at).join("wal"))
     }
 
     /// Moves a stopped member's log out of its data directory, and leaves a link. Does so only once
     /// for each data directory, and only if the plan asks for a link.
-    pub fn link_log(&self, at: usize) -> Result<(), String> {
+    pub(crate) fn link_log(&self, at: usize) -> Result<(), String> {
         let (log, outer) = (self.log_folder(at), self.outer_folder(at));
         let target = match self.plan.placements[at] {
             Placement::AbsoluteLink => outer.clone(),

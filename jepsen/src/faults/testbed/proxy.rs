@@ -56,7 +56,7 @@ struct Route {
 }
 
 impl Proxy {
-    pub fn start(dice: Dice) -> Result<Proxy, String> {
+    pub(super) fn start(dice: Dice) -> Result<Proxy, String> {
         sockets::probe()
             .map_err(|cause| format!("the proxy needs the kernel's tcp_diag: {cause}"))?;
         let (event_loop, (_alive, dropped)) = (crate::faults::event_loop()?, oneshot::channel());
@@ -67,7 +67,7 @@ impl Proxy {
     }
 
     /// Starts forwarding connections from `ports.0` to `ports.1`, for a member's new process `pid`.
-    pub fn open(&mut self, member: usize, pid: u32, ports: (u16, u16)) -> io::Result<()> {
+    pub(super) fn open(&mut self, member: usize, pid: u32, ports: (u16, u16)) -> io::Result<()> {
         self.state.send_modify(|state| state.pids.extend([(member, pid)]));
         self.close(member);
         let listener = {
@@ -80,11 +80,11 @@ impl Proxy {
         Ok(())
     }
 
-    pub fn close(&mut self, member: usize) {
+    pub(super) fn close(&mut self, member: usize) {
         self.listeners.remove(&member).inspect(|listener| listener.abort());
     }
 
-    pub fn set(&self, links: &Links) {
+    pub(super) fn set(&self, links: &Links) {
         self.state.send_modify(|state| state.links = links.clone());
     }
 }

@@ -40,7 +40,7 @@ struct Links {
 }
 
 impl Relay {
-    pub fn start(device: File, shape: Shape) -> Relay {
+    pub(crate) fn start(device: File, shape: Shape) -> Relay {
         let alive = Arc::new(());
         let (owner, mut links) = (Arc::downgrade(&alive), Links::new(shape));
         std::thread::spawn(move || links.forward(&device, &owner));

@@ -27,7 +27,7 @@ pub(crate) enum FileSystem {
 
 impl FileSystem {
     /// Checks that this machine can make and mount a volume in `folder`.
-    pub fn probe(self, folder: &Path) -> Result<(), String> {
+    pub(crate) fn probe(self, folder: &Path) -> Result<(), String> {
         let made = on_own_thread(|| {
             mounts::enter()?;
             Volume::new(self, &folder.join(name(&self)), Dice::new(0)).map(drop)
@@ -54,7 +54,11 @@ pub(crate) struct Volume {
 impl Volume {
     /// Mounts an empty file system at `folder`. The image stays beside that folder. The calling
     /// thread must have its own mount namespace.
-    pub fn new(file_system: FileSystem, folder: &Path, dice: Dice) -> Result<Volume, String> {
+    pub(crate) fn new(
+        file_system: FileSystem,
+        folder: &Path,
+        dice: Dice,
+    ) -> Result<Volume, String> {
         let image = folder.with_extension("image");
         let file = File::create(&image).and_then(|file| file.set_len(BYTES).map(|()| file));
         let device = Device::new(file.map_err(at(&image))?);
@@ -72,31 +76,31 @@ impl Volume {
     }
 
     /// The number of flushes since the volume was mounted.
-    pub fn flushes(&self) -> u64 {
+    pub(crate) fn flushes(&self) -> u64 {
         self.device.cache().flushes
     }
 
-    pub fn set_flush_time(&self, time: Duration) {
+    pub(crate) fn set_flush_time(&self, time: Duration) {
         self.device.cache().flush_time = time;
     }
 
     /// Lets so many more flushes succeed, and cuts the power during the next one.
-    pub fn cut_after(&self, flushes: u64) {
+    pub(crate) fn cut_after(&self, flushes: u64) {
         let mut cache = self.device.cache();
         cache.flushes_max = cache.flushes + flushes;
     }
 
     /// Cuts the power now, unless it is cut already. The caller kills the volume's processes.
-    pub fn cut(&self) {
+    pub(crate) fn cut(&self) {
         self.device.cache().cut();
     }
 
-    pub fn is_cut(&self) -> bool {
+    pub(crate) fn is_cut(&self) -> bool {
         self.device.cache().is_cut()
     }
 
     /// Brings the power back after a cut. No process may use the volume.
-    pub fn restart(&mut self) -> Result<(), String> {
+    pub(crate) fn restart(&mut self) -> Result<(), String> {
         self.unmount()?;
         let lost = self.device.cache().lose_writes(&mut self.dice);
         self.lost_sectors += lost.map_err(at(&self.folder))?;
@@ -104,7 +108,7 @@ impl Volume {
     }
 
     /// Makes everything on the volume durable.
-    pub fn sync(&self) -> Result<(), String> {
+    pub(crate) fn sync(&self) -> Result<(), String> {
         output(Command::new("sync").arg("--file-system").arg(&self.folder)).map(drop)
     }
 

@@ -48,22 +48,22 @@ struct Write {
 }
 
 impl WriteCache {
-    pub fn new(image: File) -> WriteCache {
+    pub(super) fn new(image: File) -> WriteCache {
         let (unflushed, flush_time) = Default::default();
         WriteCache { image, unflushed, flush_time, flushes: 0, flushes_max: u64::MAX, cut: None }
     }
 
-    pub fn cut(&mut self) {
+    pub(super) fn cut(&mut self) {
         self.cut.get_or_insert(self.unflushed.len());
     }
 
-    pub fn is_cut(&self) -> bool {
+    pub(super) fn is_cut(&self) -> bool {
         self.cut.is_some()
     }
 
     /// Leaves in the image what has survived the cut. Returns the number of lost sectors that were
     /// written before the cut.
-    pub fn lose_writes(&mut self, dice: &mut Dice) -> io::Result<u64> {
+    pub(crate) fn lose_writes(&mut self, dice: &mut Dice) -> io::Result<u64> {
         let Some(cut) = self.cut else { return Ok(0) };
         let writes = std::mem::take(&mut self.unflushed);
         writes.iter().rev().try_for_each(|write| self.image.write_all_at(&write.old, write.at))?;
@@ -110,11 +110,11 @@ impl WriteCache {
 pub(super) struct Device(Arc<Mutex<WriteCache>>);
 
 impl Device {
-    pub fn new(image: File) -> Device {
+    pub(super) fn new(image: File) -> Device {
         Device(Arc::new(Mutex::new(WriteCache::new(image))))
     }
 
-    pub fn cache(&self) -> MutexGuard<'_, WriteCache> {
+    pub(super) fn cache(&self) -> MutexGuard<'_, WriteCache> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

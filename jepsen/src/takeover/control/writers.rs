@@ -40,14 +40,14 @@ pub(super) struct Writers {
 }
 
 impl Service {
-    pub fn is_worse_than(&self, control: &Service) -> bool {
+    pub(crate) fn is_worse_than(&self, control: &Service) -> bool {
         self.pause > control.pause * 2 + NOISE.pause
             || self.errors > control.errors * 2 + NOISE.errors
     }
 }
 
 impl Writers {
-    pub fn start(site: &Site) -> Result<Writers, String> {
+    pub(super) fn start(site: &Site) -> Result<Writers, String> {
         let (runtime, clock) = (event_loop()?, site.observer.clone());
         let connect =
             |place| runtime.block_on(super::past::connect(site, place)).map(KvClient::new);
@@ -73,7 +73,7 @@ impl Writers {
     }
 
     /// What the clients have seen in each phase. `ends` has the times at which the phases have ended.
-    pub fn finish(self, ends: &[Duration]) -> Vec<Service> {
+    pub(super) fn finish(self, ends: &[Duration]) -> Vec<Service> {
         drop(self.stop);
         services(&self.thread.join().expect("the writers do not panic"), self.began, ends)
     }

@@ -24,9 +24,9 @@ use crate::twin::script::step::{CommandLine, Tool};
 const QUIET: Duration = Duration::from_millis(500);
 
 /// The file of `snapshot save`.
-pub const SNAPSHOT: &str = "saved.db";
+pub(crate) const SNAPSHOT: &str = "saved.db";
 
-pub struct Tools {
+pub(crate) struct Tools {
     side: Side,
     server: PathBuf,
     folder: PathBuf,
@@ -34,13 +34,17 @@ pub struct Tools {
 }
 
 impl Tools {
-    pub fn of(side: Side, layout: &Layout) -> io::Result<Tools> {
+    pub(crate) fn of(side: Side, layout: &Layout) -> io::Result<Tools> {
         let (folder, port) = (layout.dir.join("commands"), layout.ports[0].0.to_string());
         fs::create_dir_all(&folder)?;
         Ok(Tools { side, server: std::path::absolute(&layout.binary)?, folder, port })
     }
 
-    pub async fn run(&self, line: &CommandLine, names: &mut Names) -> io::Result<Vec<String>> {
+    pub(crate) async fn run(
+        &self,
+        line: &CommandLine,
+        names: &mut Names,
+    ) -> io::Result<Vec<String>> {
         if line.meant == "snapshot restore" {
             self.remove_folders()?;
         }

@@ -27,7 +27,7 @@ use super::wire::{CallMetadata, Item};
 use crate::harness::MemberAccess;
 
 /// The key in a gRPC status's metadata that holds the HTTP status and headers of the response.
-pub const HEAD: &str = "http";
+pub(crate) const HEAD: &str = "http";
 
 /// The prefix of the headers for browsers, which are not reported. etcd sends them by default, and
 /// Holdfast only with `--cors`.
@@ -42,7 +42,7 @@ const USUAL: &str = "200 content-type=application/json grpc-metadata-content-typ
 
 /// A request to the gateway, and the type of its answers.
 #[derive(Clone, Debug)]
-pub struct GatewayRequest {
+pub(crate) struct GatewayRequest {
     /// `/v3/kv/range`
     pub path: String,
     pub body: String,
@@ -52,7 +52,7 @@ pub struct GatewayRequest {
 }
 
 /// A message as the JSON of a request.
-pub fn to_json(message: Bytes, kind: &MessageDescriptor) -> Result<String, String> {
+pub(crate) fn to_json(message: Bytes, kind: &MessageDescriptor) -> Result<String, String> {
     let message = DynamicMessage::decode(kind.clone(), message);
     let message = message.map_err(|cause| format!("{}: {cause}", kind.name()))?;
     value_of(&message, &SerializeOptions::new()).map(|json| json.to_string())
@@ -62,7 +62,10 @@ pub fn to_json(message: Bytes, kind: &MessageDescriptor) -> Result<String, Strin
 ///
 /// # Errors
 /// JSON cannot represent the message.
-pub fn value_of(message: &DynamicMessage, options: &SerializeOptions) -> Result<Value, String> {
+pub(crate) fn value_of(
+    message: &DynamicMessage,
+    options: &SerializeOptions,
+) -> Result<Value, String> {
     let json = message.serialize_with_options(serde_json::value::Serializer, options);
     json.map_err(|cause| cause.to_string())
 }
@@ -71,7 +74,7 @@ pub fn value_of(message: &DynamicMessage, options: &SerializeOptions) -> Result<
 ///
 /// # Errors
 /// The member's error, or the reason why there is no answer.
-pub async fn post(
+pub(crate) async fn post(
     door: &MemberAccess,
     request: &GatewayRequest,
     ticket: &CallMetadata,

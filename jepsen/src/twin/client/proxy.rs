@@ -14,9 +14,9 @@ use super::{Act, Step};
 use crate::harness::{Layout, Process, Side, free_port};
 
 /// The index of the member behind a proxy, `@2` in a script.
-pub const MEMBER: usize = 1;
+pub(crate) const MEMBER: usize = 1;
 
-pub struct Proxy {
+pub(crate) struct Proxy {
     pub address: SocketAddr,
     side: Side,
     namespace: String,
@@ -25,7 +25,11 @@ pub struct Proxy {
 
 impl Proxy {
     /// Starts the proxy of a cluster's program, and waits until it listens.
-    pub async fn start(side: Side, layout: &Layout, namespace: &str) -> Result<Proxy, String> {
+    pub(crate) async fn start(
+        side: Side,
+        layout: &Layout,
+        namespace: &str,
+    ) -> Result<Proxy, String> {
         let failed = |cause: std::io::Error| format!("the proxy of {}: {cause}", side.name());
         let port = free_port().map_err(failed)?;
         let address = SocketAddr::from(([127, 0, 0, 1], port));
@@ -49,7 +53,7 @@ impl Proxy {
     }
 
     /// Adapts a step to this side (etcd or Holdfast).
-    pub fn route(&self, step: &Step) -> Step {
+    pub(crate) fn route(&self, step: &Step) -> Step {
         let mut step = step.clone();
         match &mut step.act {
             _ if self.side == Side::Holdfast || step.caller.member == MEMBER => {}
@@ -64,7 +68,7 @@ impl Proxy {
     }
 
     /// The lines of a step, without the values that may differ.
-    pub fn comparable(&self, step: &Step, mut lines: Vec<String>) -> Vec<String> {
+    pub(crate) fn comparable(&self, step: &Step, mut lines: Vec<String>) -> Vec<String> {
         for line in &mut lines {
             match (&step.act, line.split_once(' ')) {
                 _ if step.caller.member == MEMBER => {}
@@ -102,7 +106,7 @@ fn drop_header(line: &mut String) {
 }
 
 /// Prefixes the key range in a message with a namespace, which ends with a slash.
-pub fn below(namespace: &str, message: &str) -> String {
+pub(crate) fn below(namespace: &str, message: &str) -> String {
     let Some(name) = namespace.strip_suffix('/') else { return message.to_owned() };
     let moved = |field: &str| (format!("{field}:\""), format!("{field}:\"{namespace}"));
     let ((key, new_key), (end, new_end)) = (moved("key"), moved("range_end"));

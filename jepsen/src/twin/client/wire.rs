@@ -66,7 +66,7 @@ fn path(method: &Method) -> PathAndQuery {
 ///
 /// # Errors
 /// The status with which the call has failed.
-pub async fn call(
+pub(crate) async fn call(
     door: &MemberAccess,
     method: &Method,
     ticket: &CallMetadata,
@@ -87,7 +87,7 @@ pub async fn call(
 
 /// What a background call receives.
 #[derive(Debug)]
-pub enum Item {
+pub(crate) enum Item {
     Message(Bytes),
     /// The end of the call. `None` is success.
     End(Option<Status>),
@@ -95,7 +95,7 @@ pub enum Item {
 
 /// A call that runs in the background. Dropping it cancels the call.
 #[derive(Debug)]
-pub struct Ongoing {
+pub(crate) struct Ongoing {
     /// Sends further messages. `None` if the client sends no more.
     pub sender: Option<mpsc::UnboundedSender<Bytes>>,
     pub received: mpsc::UnboundedReceiver<Item>,
@@ -105,7 +105,7 @@ pub struct Ongoing {
 impl Ongoing {
     /// Starts a call with its first message. If the method takes only one message, the request ends
     /// with it.
-    pub fn start(
+    pub(crate) fn start(
         door: MemberAccess,
         method: Method,
         ticket: CallMetadata,
@@ -123,7 +123,11 @@ impl Ongoing {
     }
 
     /// Posts a text to the gateway, even if it is not valid JSON.
-    pub fn post(door: MemberAccess, request: GatewayRequest, ticket: CallMetadata) -> Ongoing {
+    pub(crate) fn post(
+        door: MemberAccess,
+        request: GatewayRequest,
+        ticket: CallMetadata,
+    ) -> Ongoing {
         let (items, received) = mpsc::unbounded_channel();
         let task = tokio::spawn(async move {
             let end = gateway::post(&door, &request, &ticket, &items).await;

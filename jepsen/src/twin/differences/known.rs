@@ -18,7 +18,7 @@ pub struct Listed {
 /// The only generated range that ends before its start.
 pub(in crate::twin) const INVERTED: &str = "key:\"b\",range_end:\"a\"";
 
-pub const LISTED: &[Listed] = &[
+pub(crate) const LISTED: &[Listed] = &[
     Listed {
         name: "inverted-range",
         row: "A range that ends before its start needs a permission only for its start",

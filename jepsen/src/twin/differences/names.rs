@@ -41,7 +41,7 @@ impl Names {
 
     /// Binds a value to the next placeholder of its kind, such as `$lease2`. The hexadecimal form
     /// of a number gets a placeholder, too.
-    pub fn bind_next(&mut self, kind: &'static str, value: &str) {
+    pub(crate) fn bind_next(&mut self, kind: &'static str, value: &str) {
         let count = self.counts.entry(kind).or_default();
         *count += 1;
         let name = format!("${kind}{count}");
@@ -52,7 +52,7 @@ impl Names {
     }
 
     /// Binds placeholders to server-chosen lease ids that appear only in an answer's key-value pairs.
-    pub fn meet_leases(&mut self, text: &str) {
+    pub(crate) fn meet_leases(&mut self, text: &str) {
         for part in text.split("lease:").skip(1) {
             let end = part.find(|c: char| !c.is_ascii_digit()).unwrap_or(part.len());
             let id = &part[..end];

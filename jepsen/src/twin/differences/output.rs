@@ -9,11 +9,11 @@ use std::num::NonZeroU16;
 use super::names::Names;
 
 /// The TTL of the leases that the twin grants for commands.
-pub const TTL: u64 = 9_000;
+pub(crate) const TTL: u64 = 9_000;
 
 /// Masks the values in a command's output that differ between runs. `meant` is the command's full
 /// name, such as `lease grant`.
-pub fn comparable(meant: &str, text: &str, names: &mut Names) -> String {
+pub(crate) fn comparable(meant: &str, text: &str, names: &mut Names) -> String {
     if text.contains("Usage:") {
         return "a help page".to_owned();
     }

@@ -133,7 +133,7 @@ pub const RULES: &[Rule] = &[
     },
 ];
 
-pub fn normalise(asked: &Asked<'_>, message: &mut DynamicMessage) {
+pub(crate) fn normalise(asked: &Asked<'_>, message: &mut DynamicMessage) {
     for rule in RULES {
         (rule.apply)(asked, message);
     }
@@ -178,7 +178,7 @@ fn remaining_ttl(asked: &Asked<'_>, message: &mut DynamicMessage) {
 ///
 /// For invalid JSON, the gateway returns the errors of two JSON parsers of Go. Only the field and
 /// its type are compared, because each parser describes the place and the cause in its own words.
-pub fn status_text(text: &str) -> String {
+pub(crate) fn status_text(text: &str) -> String {
     let text = text.replace('\u{a0}', " ");
     let is_about_json =
         ["proto: (line ", "proto: syntax error (line ", "invalid character ", "unexpected EOF"]
@@ -265,7 +265,7 @@ fn revision_of_last(events: &str) -> Option<i64> {
     number_behind(&events[at..], "mod_revision:")
 }
 
-pub fn number_behind(text: &str, name: &str) -> Option<i64> {
+pub(crate) fn number_behind(text: &str, name: &str) -> Option<i64> {
     let rest = &text[text.find(name)? + name.len()..];
     let end = rest.find(|c: char| !c.is_ascii_digit() && c != '-').unwrap_or(rest.len());
     rest[..end].parse().ok()
@@ -294,7 +294,7 @@ fn signed_at(message: &DynamicMessage, path: &str) -> i64 {
     number_at(message, path).cast_signed()
 }
 
-pub fn texts_at(message: &DynamicMessage, path: &str) -> Vec<String> {
+pub(crate) fn texts_at(message: &DynamicMessage, path: &str) -> Vec<String> {
     let text = |value: &Value| match value {
         Value::String(text) => text.clone(),
         Value::Bytes(bytes) => String::from_utf8_lossy(bytes).into_owned(),
@@ -308,7 +308,7 @@ pub fn texts_at(message: &DynamicMessage, path: &str) -> Vec<String> {
 }
 
 /// The messages of a repeated field.
-pub fn messages_at(message: &DynamicMessage, path: &str) -> Vec<DynamicMessage> {
+pub(crate) fn messages_at(message: &DynamicMessage, path: &str) -> Vec<DynamicMessage> {
     let Some(Value::List(list)) = value_at(message, path) else { return Vec::new() };
     list.into_iter().filter_map(|value| value.as_message().cloned()).collect()
 }

@@ -13,7 +13,7 @@ const ROLES: [&str; 4] = ["root", "r1", "r2", "r3"];
 
 /// The users that are logged in, as far as that is known.
 #[derive(Debug, Default)]
-pub struct Users {
+pub(super) struct Users {
     count: usize,
     /// The newest tokens, with their users.
     tokens: Vec<(String, String)>,
@@ -23,12 +23,12 @@ pub struct Users {
 }
 
 impl Users {
-    pub fn new(tls: bool) -> Users {
+    pub(super) fn new(tls: bool) -> Users {
         Users { tls, ..Users::default() }
     }
 
     /// Generates at least one step.
-    pub fn steps(&mut self, draw: &mut Draw) -> Vec<Step> {
+    pub(super) fn steps(&mut self, draw: &mut Draw) -> Vec<Step> {
         self.count += 1;
         if self.count % 150 == 30 {
             return enable();
@@ -58,7 +58,7 @@ impl Users {
     }
 
     /// The token of a step: mostly root's if only root may make the call, and any user's otherwise.
-    pub fn caller(&self, draw: &mut Draw, method: &str) -> Option<String> {
+    pub(super) fn caller(&self, draw: &mut Draw, method: &str) -> Option<String> {
         let of = |name: &str| self.token_of(name);
         match draw.below(100) {
             0..4 => None,
@@ -72,12 +72,12 @@ impl Users {
     }
 
     /// The newest token of a user.
-    pub fn token_of(&self, name: &str) -> Option<String> {
+    pub(super) fn token_of(&self, name: &str) -> Option<String> {
         let newest = self.tokens.iter().rev().find(|(user, _)| user == name);
         newest.map(|(_, token)| token.clone())
     }
 
-    pub fn record_tokens(&mut self, step: &Step, lines: &[String]) {
+    pub(crate) fn record_tokens(&mut self, step: &Step, lines: &[String]) {
         let is_login = step.method() == Some("Auth.Authenticate");
         if !is_login || !lines.first().is_some_and(|line| line.starts_with("ok")) {
             return;
@@ -91,7 +91,7 @@ impl Users {
     }
 }
 
-pub fn enable() -> Vec<Step> {
+pub(super) fn enable() -> Vec<Step> {
     vec![
         Step::call("Auth.AuthEnable", ""),
         Step::call("Auth.UserAdd", "name:\"root\",password:\"root\""),
@@ -130,7 +130,7 @@ fn password(draw: &mut Draw, user: &'static str) -> &'static str {
     }
 }
 
-pub fn login(draw: &mut Draw) -> Step {
+pub(super) fn login(draw: &mut Draw) -> Step {
     let user = user(draw);
     let password = password(draw, user);
     Step::call("Auth.Authenticate", format!("name:\"{user}\",password:\"{password}\""))
@@ -143,7 +143,7 @@ fn watch(draw: &mut Draw) -> Vec<Step> {
 }
 
 /// A call of the Auth service.
-pub fn manage(draw: &mut Draw) -> Step {
+pub(super) fn manage(draw: &mut Draw) -> Step {
     let (user, role) = (user(draw), role(draw));
     let call = |method: &str, text: String| Step::call(&format!("Auth.{method}"), text);
     match draw.below(100) {

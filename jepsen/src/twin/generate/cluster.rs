@@ -25,7 +25,7 @@ const URLS: [&str; 13] = [
 ];
 
 /// Generates at least one step.
-pub fn steps(draw: &mut Draw, members: usize) -> Vec<Step> {
+pub(super) fn steps(draw: &mut Draw, members: usize) -> Vec<Step> {
     match draw.below(100) {
         0..25 => {
             let text = if draw.chance(70) { "linearizable:true" } else { "" };

@@ -33,7 +33,7 @@ const NOWHERE: [&str; 5] = [
 ];
 
 /// Generates at least one step.
-pub fn steps(draw: &mut Draw) -> Vec<Step> {
+pub(super) fn steps(draw: &mut Draw) -> Vec<Step> {
     let service = draw.pick(&["", "etcd", "etcdserverpb.KV", "grpc.health.v1.Health"]);
     let named = format!("service:\"{service}\"");
     match draw.below(100) {

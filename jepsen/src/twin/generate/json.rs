@@ -23,7 +23,7 @@ const CHARACTERS: [&str; 17] =
     ["{", "}", "[", "]", "\"", ",", ":", "\\", "0", "-", ".", "e", "n", " ", "\u{1}", "é", "/"];
 
 /// Generates at least one step.
-pub fn steps(draw: &mut Draw, schema: &Schema) -> Vec<Step> {
+pub(super) fn steps(draw: &mut Draw, schema: &Schema) -> Vec<Step> {
     let step = match draw.below(100) {
         0..40 => kv::step(draw),
         40..60 => txn::step(draw),

@@ -3,7 +3,7 @@
 use super::Draw;
 use crate::twin::script::step::Step;
 
-pub fn step(draw: &mut Draw) -> Step {
+pub(super) fn step(draw: &mut Draw) -> Step {
     match draw.below(100) {
         0..40 => Step::call("KV.Put", put(draw)),
         40..80 => Step::call("KV.Range", range(draw)),
@@ -16,14 +16,14 @@ pub fn step(draw: &mut Draw) -> Step {
 
 /// Generates a HashKV, or a Range once a server has chosen a lease id. Such ids differ between the
 /// servers, and so would the hashes.
-pub fn hash(draw: &mut Draw) -> Step {
+pub(super) fn hash(draw: &mut Draw) -> Step {
     if draw.known.leases > 0 {
         return Step::call("KV.Range", range(draw));
     }
     Step::call("Maintenance.HashKV", format!("revision:{}", draw.revision()))
 }
 
-pub fn put(draw: &mut Draw) -> String {
+pub(super) fn put(draw: &mut Draw) -> String {
     let ignores_value = draw.chance(8);
     let mut text = format!("key:\"{}\"", draw.key());
     if !ignores_value || draw.chance(10) {
@@ -38,21 +38,21 @@ pub fn put(draw: &mut Draw) -> String {
     text
 }
 
-pub fn delete(draw: &mut Draw) -> String {
+pub(super) fn delete(draw: &mut Draw) -> String {
     // Whole ranges are seldom deleted, or there would be nothing to read.
     let mut text = if draw.chance(75) { format!("key:\"{}\"", draw.key()) } else { draw.range() };
     text += &draw.maybe(40, |_| "prev_kv:true".to_owned());
     text
 }
 
-pub fn compact(draw: &mut Draw) -> String {
+pub(super) fn compact(draw: &mut Draw) -> String {
     let mut text = format!("revision:{}", draw.revision());
     text += &draw.maybe(30, |_| "physical:true".to_owned());
     text
 }
 
 /// The fields of a Range, with every option.
-pub fn range(draw: &mut Draw) -> String {
+pub(super) fn range(draw: &mut Draw) -> String {
     let mut text = draw.range();
     text +=
         &draw.maybe(30, |draw| format!("limit:{}", draw.pick(&[1, 2, 3, 5, 100, -1, i64::MAX])));

@@ -12,7 +12,7 @@ const IDS: [i64; 6] = [1, 2, 3, 7, -5, i64::MAX];
 const TTLS: [i64; 5] = [4_000, 6_000, 8_000, 10_000, 9_000_000_000];
 
 /// Generates at least one step.
-pub fn steps(draw: &mut Draw) -> Vec<Step> {
+pub(super) fn steps(draw: &mut Draw) -> Vec<Step> {
     match draw.below(100) {
         0..22 => vec![grant(draw)],
         22..24 => short(draw),
@@ -31,7 +31,7 @@ pub fn steps(draw: &mut Draw) -> Vec<Step> {
 }
 
 /// Counts the leases whose ids the server has chosen.
-pub fn count_leases(draw: &mut Draw, step: &Step, lines: &[String]) {
+pub(crate) fn count_leases(draw: &mut Draw, step: &Step, lines: &[String]) {
     let chosen = step.method() == Some("Lease.LeaseGrant") && !step.message().contains("ID:");
     if chosen && lines.first().is_some_and(|line| line.starts_with("ok")) {
         draw.known.leases += 1;

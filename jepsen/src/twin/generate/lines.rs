@@ -17,7 +17,7 @@ use crate::twin::script::step::{Act, CommandLine, Step, Tool};
 use spelling::{Flag, Given, Kind};
 
 #[derive(Debug, Default)]
-pub struct Lines {
+pub(super) struct Lines {
     /// The flags of each command. The key "" has etcdctl's global flags.
     flags: BTreeMap<&'static str, Vec<Flag>>,
     count: usize,
@@ -32,7 +32,7 @@ struct Draft {
 }
 
 impl Lines {
-    pub fn read_flags(&mut self, tool: Tool, program: &Path) -> Result<(), String> {
+    pub(crate) fn read_flags(&mut self, tool: Tool, program: &Path) -> Result<(), String> {
         let page = |words: &[&str]| {
             let output = Command::new(program).args(words).output();
             let output = output.map_err(|cause| format!("{}: {cause}", program.display()))?;

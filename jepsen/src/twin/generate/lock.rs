@@ -10,7 +10,7 @@ const NAMES: [&str; 2] = ["mutex", "el"];
 
 /// The state of the locks and elections, as far as it is known.
 #[derive(Debug, Default)]
-pub struct Contest {
+pub(super) struct Contest {
     begun: bool,
     /// The leaders in etcd's answers, as text.
     leaders: Vec<String>,
@@ -19,7 +19,7 @@ pub struct Contest {
 
 impl Contest {
     /// Generates at least one step.
-    pub fn steps(&mut self, draw: &mut Draw) -> Vec<Step> {
+    pub(super) fn steps(&mut self, draw: &mut Draw) -> Vec<Step> {
         if !self.begun {
             self.begun = true;
             let grant = |id| Step::call("Lease.LeaseGrant", format!("TTL:5000,ID:{id}"));
@@ -98,7 +98,7 @@ impl Contest {
         format!("value:\"{value}\",{leader}").trim_end_matches(',').to_owned()
     }
 
-    pub fn record_leaders(&mut self, _: &Step, lines: &[String]) {
+    pub(crate) fn record_leaders(&mut self, _: &Step, lines: &[String]) {
         for line in lines {
             if let Some(at) = line.find("leader{")
                 && let Some(end) = line[at..].find('}')

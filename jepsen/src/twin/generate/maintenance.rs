@@ -5,7 +5,7 @@ use super::{Draw, kv, lease, txn};
 use crate::twin::script::step::Step;
 
 /// Generates at least one step.
-pub fn steps(draw: &mut Draw, members: usize) -> Vec<Step> {
+pub(super) fn steps(draw: &mut Draw, members: usize) -> Vec<Step> {
     match draw.below(100) {
         0..8 => vec![Step::call("Maintenance.Status", "")],
         8..28 => vec![Step::call("Maintenance.Alarm", alarm(draw, members))],

@@ -26,7 +26,7 @@ const WITHDRAWALS: [&str; 5] = [
 ];
 
 #[derive(Debug)]
-pub struct Clients {
+pub(super) struct Clients {
     namespace: String,
     count: usize,
     open: Vec<&'static str>,
@@ -36,11 +36,11 @@ pub struct Clients {
 }
 
 impl Clients {
-    pub fn new(namespace: String) -> Clients {
+    pub(super) fn new(namespace: String) -> Clients {
         Clients { namespace, count: 0, open: Vec::new(), bypasses: 0 }
     }
 
-    pub fn steps(&mut self, draw: &mut Draw, users: &Users) -> Vec<Step> {
+    pub(super) fn steps(&mut self, draw: &mut Draw, users: &Users) -> Vec<Step> {
         let steps = self.calls(draw, users);
         if !steps.iter().filter_map(Step::method).any(|method| WITHDRAWALS.contains(&method)) {
             return steps;

@@ -5,7 +5,7 @@ use super::{Draw, kv};
 use crate::twin::differences::known::INVERTED;
 use crate::twin::script::step::Step;
 
-pub fn step(draw: &mut Draw) -> Step {
+pub(super) fn step(draw: &mut Draw) -> Step {
     match draw.below(100) {
         0..12 => Step::call("KV.Put", kv::put(draw)),
         12..16 => Step::call("KV.DeleteRange", kv::delete(draw)),
@@ -16,7 +16,7 @@ pub fn step(draw: &mut Draw) -> Step {
     }
 }
 
-pub fn txn(draw: &mut Draw, depth: usize) -> String {
+pub(super) fn txn(draw: &mut Draw, depth: usize) -> String {
     let compares = list(draw, &[0, 1, 1, 2, 3], compare);
     let branch = |draw: &mut Draw| list(draw, &[0, 1, 1, 2, 3, 4], |draw| op(draw, depth));
     let (success, failure) = (branch(draw), branch(draw));
@@ -25,7 +25,7 @@ pub fn txn(draw: &mut Draw, depth: usize) -> String {
 
 /// A transaction without inverted ranges, for callers with few permissions. etcd may deny an
 /// inverted range that Holdfast allows, and the stores would differ after that.
-pub fn without_inverted_range(draw: &mut Draw) -> String {
+pub(crate) fn without_inverted_range(draw: &mut Draw) -> String {
     txn(draw, 1).replace(INVERTED, "key:\"b\"")
 }
 

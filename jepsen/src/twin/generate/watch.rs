@@ -10,14 +10,14 @@ use crate::twin::script::step::{Act, Step};
 const STREAMS: [&str; 3] = ["w1", "w2", "w3"];
 
 #[derive(Debug, Default)]
-pub struct Watching {
+pub(super) struct Watching {
     open: Vec<&'static str>,
     count: usize,
 }
 
 impl Watching {
     /// A few steps, and then one that gathers the messages.
-    pub fn steps(&mut self, draw: &mut Draw) -> Vec<Step> {
+    pub(super) fn steps(&mut self, draw: &mut Draw) -> Vec<Step> {
         self.count += 1;
         let mut steps = Vec::new();
         let count = draw.below(4) + 1;

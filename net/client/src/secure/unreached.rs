@@ -17,26 +17,26 @@ use super::{Route, Secure, is_tunnel};
 pub(crate) struct Unreached(Mutex<BTreeMap<usize, String>>);
 
 impl Unreached {
-    pub fn note(&self, at: usize, route: &Route, error: &io::Error) {
+    pub(crate) fn note(&self, at: usize, route: &Route, error: &io::Error) {
         self.lines().insert(at, line(route, error));
     }
 
     /// Records that a member has accepted the connection, but has refused a call because it serves
     /// no clients.
-    pub fn note_refusal(&self, text: &str) {
+    pub(crate) fn note_refusal(&self, text: &str) {
         self.lines().insert(usize::MAX, format!("an endpoint has answered: {text}"));
     }
 
-    pub fn clear(&self) {
+    pub(crate) fn clear(&self) {
         self.lines().clear();
     }
 
     /// Shows the user the lines that were not shown before.
-    pub fn report(&self, secure: &Secure) {
+    pub(crate) fn report(&self, secure: &Secure) {
         self.lines().values().for_each(|line| secure.report_once(line.clone()));
     }
 
-    pub fn lines(&self) -> MutexGuard<'_, BTreeMap<usize, String>> {
+    pub(crate) fn lines(&self) -> MutexGuard<'_, BTreeMap<usize, String>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

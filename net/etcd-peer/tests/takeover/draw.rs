@@ -16,11 +16,11 @@ use holdfast_core::id::{Incarnation, Index, LeaseId, MemberId, Position, Request
 use holdfast_core::support::rng::Rng;
 
 /// The names of users and of roles.
-pub const NAMES: [&str; 3] = ["bob", "eve", "ü \"<\0/\n"];
+pub(crate) const NAMES: [&str; 3] = ["bob", "eve", "ü \"<\0/\n"];
 
 const KEYS: [&[u8]; 5] = [b"a", b"b", b"b\0", b"c", b"\xff\xfe"];
 
-pub struct Draw {
+pub(crate) struct Draw {
     pub rng: Rng,
     /// The store's revision. Random revisions are chosen near it.
     pub revision: i64,
@@ -29,16 +29,16 @@ pub struct Draw {
 }
 
 impl Draw {
-    pub fn new(seed: u64) -> Draw {
+    pub(crate) fn new(seed: u64) -> Draw {
         Draw { rng: Rng::new(seed), revision: 10, password: "hash".into() }
     }
 
-    pub fn pick<T: Clone>(&mut self, among: &[T]) -> T {
+    pub(crate) fn pick<T: Clone>(&mut self, among: &[T]) -> T {
         among[self.rng.below(among.len() as u64) as usize].clone()
     }
 
     /// Any operation that leaves the members and the cluster's version as they are.
-    pub fn op(&mut self) -> Op {
+    pub(crate) fn op(&mut self) -> Op {
         let (id, granted) = (self.lease(), Index(0));
         match self.rng.below(100) {
             0..17 => Op::Put(self.put(true)),
@@ -71,7 +71,7 @@ impl Draw {
         }
     }
 
-    pub fn change(&mut self, id: MemberId, urls: &[String]) -> MemberChange {
+    pub(crate) fn change(&mut self, id: MemberId, urls: &[String]) -> MemberChange {
         let peer_urls = vec![self.pick(urls)];
         match self.rng.below(7) {
             0..3 => MemberChange::Add {
@@ -219,33 +219,33 @@ impl Draw {
 }
 
 /// A put of the value "1".
-pub fn put(key: &'static str) -> Put {
+pub(crate) fn put(key: &'static str) -> Put {
     let (key, value, lease) = (key.into(), "1".into(), LeaseId::NONE);
     Put { key, value, lease, prev_kv: false, ignore_value: false, ignore_lease: false }
 }
 
 /// A transaction without compares.
-pub fn txn(success: Vec<TxnOp>) -> Txn {
+pub(crate) fn txn(success: Vec<TxnOp>) -> Txn {
     Txn { success, ..Txn::default() }
 }
 
 /// An operation inside `depth` transactions.
-pub fn nested(depth: usize, op: TxnOp) -> Txn {
+pub(crate) fn nested(depth: usize, op: TxnOp) -> Txn {
     (1..depth).fold(txn(vec![op]), |inner, _| txn(vec![TxnOp::Txn(Box::new(inner))]))
 }
 
-pub fn grant(role: &str, key: &'static str, end: &'static str, kind: PermissionType) -> Op {
+pub(crate) fn grant(role: &str, key: &'static str, end: &'static str, kind: PermissionType) -> Op {
     let permission = Some(Permission { key: key.into(), range_end: end.into(), kind });
     Op::Auth(AuthOp::RoleGrantPermission { role: role.into(), permission })
 }
 
-pub fn add(id: u64, is_learner: bool) -> Op {
+pub(crate) fn add(id: u64, is_learner: bool) -> Op {
     let peer_urls = vec![format!("http://n{id}")];
     Op::Member(MemberChange::Add { id: MemberId(id), peer_urls, is_learner, learners_max: 1 })
 }
 
 /// The entry that a member of Holdfast proposes.
-pub fn own_entry(identity: Identity, op: Op) -> Entry {
+pub(crate) fn own_entry(identity: Identity, op: Op) -> Entry {
     let kind = if matches!(op, Op::Member(_)) { EntryKind::ConfChange } else { EntryKind::Normal };
     let id = RequestId { member: MemberId(4), incarnation: Incarnation(u64::MAX), sequence: 9 };
     Entry {

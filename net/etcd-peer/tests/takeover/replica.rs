@@ -13,14 +13,14 @@ use holdfast_core::store::Store;
 
 use crate::draw::own_entry;
 
-pub struct Replica<S = MemoryStore> {
+pub(crate) struct Replica<S = MemoryStore> {
     pub store: S,
     machine: Machine,
 }
 
 impl Replica {
     /// The state before the first entry of etcd's log.
-    pub fn mixed() -> Replica {
+    pub(crate) fn mixed() -> Replica {
         let mut store = MemoryStore::default();
         store.absorb(&mut takeover::genesis());
         Replica::of(store)
@@ -28,13 +28,13 @@ impl Replica {
 }
 
 impl<S: Store> Replica<S> {
-    pub fn of(store: S) -> Replica<S> {
+    pub(crate) fn of(store: S) -> Replica<S> {
         Replica { machine: Machine::load(&Limits::default(), &store), store }
     }
 
     /// Applies an entry in the smallest possible steps. The state machine restarts before every
     /// seventh entry.
-    pub fn apply(&mut self, entry: &Entry) -> Applied {
+    pub(crate) fn apply(&mut self, entry: &Entry) -> Applied {
         let (store, mut out) = (&mut self.store, Applied::default());
         if entry.at.index.0.is_multiple_of(7) {
             self.machine = Machine::load(&Limits::default(), store);
@@ -51,16 +51,16 @@ impl<S: Store> Replica<S> {
     }
 
     /// Applies an operation of the cluster itself as the next entry.
-    pub fn run(&mut self, op: Op) -> Applied {
+    pub(crate) fn run(&mut self, op: Op) -> Applied {
         self.append(own_entry(Identity::SYSTEM, op))
     }
 
-    pub fn append(&mut self, entry: Entry) -> Applied {
+    pub(crate) fn append(&mut self, entry: Entry) -> Applied {
         let at = Position::new(self.store.mark().applied.index.0 + 1, 100);
         self.apply(&Entry { at, ..entry })
     }
 
-    pub fn hash(&self) -> KvHash {
+    pub(crate) fn hash(&self) -> KvHash {
         let mut hash = HashKv::new(&self.store, 0).expect("the newest revision exists");
         while !hash.step(&self.store, &mut Budget::unbounded()).expect("the store works") {}
         hash.finish()
@@ -68,7 +68,7 @@ impl<S: Store> Replica<S> {
 }
 
 /// The only command of an entry. `None` if the entry is empty.
-pub fn command_of(entry: &Entry) -> Option<Command> {
+pub(crate) fn command_of(entry: &Entry) -> Option<Command> {
     match entry.kind {
         EntryKind::Normal => codec::decode_entry(&entry.data).expect("it is sound").pop(),
         _ => Some(codec::decode_change(&entry.data).expect("it is sound")),

@@ -30,7 +30,7 @@ use crate::{FLAGS, RELEASE, hex};
 
 /// Applies the switch to Holdfast's log to two states at the same entry: one replayed from etcd's
 /// log, and one imported from etcd's database. They must be equal from then on.
-pub fn compare_with_import(mut replayed: Replica, database: &[u8], release: Release) {
+pub(crate) fn compare_with_import(mut replayed: Replica, database: &[u8], release: Release) {
     let mut imported = Replica::of(import(&replayed, database, release));
     let ids = machine::members(&replayed.store).iter().map(|member| member.id).collect();
     let mut draw = Draw { revision: replayed.store.mark().revision.0, ..Draw::new(1) };

@@ -9,7 +9,7 @@ use super::forge::*;
 use crate::keys::Hash;
 
 /// A certificate chain, and how it is presented in the handshake.
-pub struct Case {
+pub(super) struct Case {
     pub name: String,
     /// The root comes first, and the holder (the leaf certificate) last.
     specs: Vec<Spec>,
@@ -38,7 +38,7 @@ enum Arrangement {
 }
 
 /// The certificates of a case in DER.
-pub struct Chain {
+pub(super) struct Chain {
     pub trusted: Vec<Vec<u8>>,
     pub sent: Vec<Vec<u8>>,
     /// The holder's private key.
@@ -48,7 +48,7 @@ pub struct Chain {
 const EXPIRED: [&str; 2] = ["200101000000Z", "210101000000Z"];
 
 impl Case {
-    pub fn new(name: impl Into<String>, specs: impl Into<Vec<Spec>>) -> Case {
+    pub(super) fn new(name: impl Into<String>, specs: impl Into<Vec<Spec>>) -> Case {
         let (name, specs) = (name.into(), specs.into());
         let (arrangement, [sent_namesakes, trusted_namesakes]) =
             (Arrangement::Usual, Default::default());
@@ -56,7 +56,7 @@ impl Case {
     }
 
     /// Makes the certificates. `number` makes their subjects unique among all cases.
-    pub fn chain(&self, number: usize) -> Chain {
+    pub(super) fn chain(&self, number: usize) -> Chain {
         let mut all = self.signed(number, |spec| spec.clone());
         let holder = all.last().expect("a case has a holder").clone();
         let root = all.remove(0);
@@ -104,12 +104,12 @@ impl Case {
     }
 }
 
-pub fn all() -> Vec<Case> {
+pub(super) fn all() -> Vec<Case> {
     let kinds = [keys, forms, extensions, arrangements, hosts, name_constraints, policies];
     kinds.into_iter().flat_map(|kind| kind()).chain(super::odd::all()).collect()
 }
 
-pub const KEYS: [&str; 11] = [
+pub(super) const KEYS: [&str; 11] = [
     "p256",
     "p384",
     "p521",

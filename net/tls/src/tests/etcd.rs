@@ -17,18 +17,18 @@ use rustls::{ClientConnection, ServerConnection};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-pub struct Etcd<'a> {
+pub(super) struct Etcd<'a> {
     programs: PathBuf,
     folder: &'a Path,
 }
 
-pub struct Member {
+pub(super) struct Member {
     _process: Process,
     port: u16,
 }
 
 impl Etcd<'_> {
-    pub fn given(folder: &Path) -> Option<Etcd<'_>> {
+    pub(super) fn given(folder: &Path) -> Option<Etcd<'_>> {
         Some(Etcd { programs: std::env::var_os("TEST_ETCD_FOLDER")?.into(), folder })
     }
 
@@ -39,7 +39,7 @@ impl Etcd<'_> {
     }
 
     /// `None` if etcd ends instead of serving.
-    pub fn start(&self) -> Option<Member> {
+    pub(super) fn start(&self) -> Option<Member> {
         let [port, peer_port] = [(); 2].map(|()| free_port().expect("a port is free"));
         let url = format!("https://127.0.0.1:{port}");
         let arguments = format!(
@@ -60,7 +60,12 @@ impl Etcd<'_> {
 
     /// Whether etcdctl finishes a handshake with this server. etcdctl uses the name of a unix
     /// socket as the host name, so no name server is needed.
-    pub fn ctl_accepts(&self, mut server: ServerConnection, host: &str, trusted: &str) -> bool {
+    pub(crate) fn ctl_accepts(
+        &self,
+        mut server: ServerConnection,
+        host: &str,
+        trusted: &str,
+    ) -> bool {
         let path = self.folder.join(format!("{host}:1"));
         let listener = UnixListener::bind(&path).expect("the name is free");
         listener.set_nonblocking(true).expect("it is a socket");
@@ -74,7 +79,7 @@ impl Etcd<'_> {
 }
 
 impl Member {
-    pub fn accepts(&self, mut client: ClientConnection) -> bool {
+    pub(super) fn accepts(&self, mut client: ClientConnection) -> bool {
         let mut socket = TcpStream::connect(("127.0.0.1", self.port)).expect("the member listens");
         socket.set_read_timeout(Some(PATIENCE)).expect("it is a socket");
         let mut stream = rustls::Stream::new(&mut client, &mut socket);

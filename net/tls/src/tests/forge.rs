@@ -16,19 +16,19 @@ use crate::keys::{Hash, PrivateKey, Scheme};
 use crate::pem::Blocks;
 
 /// The key in `keys/NAME.pem`, in PKCS#8.
-pub fn key(name: &str) -> Vec<u8> {
+pub(super) fn key(name: &str) -> Vec<u8> {
     let path = format!("{}/src/tests/keys/{name}.pem", env!("CARGO_MANIFEST_DIR"));
     let file = std::fs::read(path).expect("the key is there");
     Blocks::of(&file).whole[0].contents().to_vec()
 }
 
 /// A new key of P-256, in PKCS#8.
-pub fn new_key() -> Vec<u8> {
+pub(super) fn new_key() -> Vec<u8> {
     rcgen::KeyPair::generate().expect("a key").serialize_der()
 }
 
 /// Reads a key once, because a large RSA key takes long to check.
-pub fn loaded(der: &[u8]) -> PrivateKey {
+pub(super) fn loaded(der: &[u8]) -> PrivateKey {
     thread_local!(static KEYS: std::cell::RefCell<Vec<(Vec<u8>, PrivateKey)>> = Default::default());
     KEYS.with_borrow_mut(|keys| {
         if let Some((_, key)) = keys.iter().find(|(known, _)| known == der) {
@@ -41,7 +41,7 @@ pub fn loaded(der: &[u8]) -> PrivateKey {
 }
 
 /// A value in DER.
-pub fn value(tag: u8, content: impl AsRef<[u8]>) -> Vec<u8> {
+pub(super) fn value(tag: u8, content: impl AsRef<[u8]>) -> Vec<u8> {
     let content = content.as_ref();
     let length = match u16::try_from(content.len()).expect("it is short").to_be_bytes() {
         [0, length @ ..=127] => vec![length],
@@ -51,49 +51,49 @@ pub fn value(tag: u8, content: impl AsRef<[u8]>) -> Vec<u8> {
     [&[tag][..], &length, content].concat()
 }
 
-pub fn sequence(fields: &[Vec<u8>]) -> Vec<u8> {
+pub(super) fn sequence(fields: &[Vec<u8>]) -> Vec<u8> {
     value(0x30, fields.concat())
 }
 
-pub fn oid(text: &str) -> Vec<u8> {
+pub(crate) fn oid(text: &str) -> Vec<u8> {
     value(6, text.parse::<Oid<'_>>().expect("it is an object identifier").as_bytes())
 }
 
 #[derive(Clone)]
-pub struct Extension {
+pub(super) struct Extension {
     pub id: &'static str,
     pub is_critical: bool,
     pub content: Vec<u8>,
 }
 
 impl Extension {
-    pub fn new(id: &'static str, content: Vec<u8>) -> Extension {
+    pub(super) fn new(id: &'static str, content: Vec<u8>) -> Extension {
         Extension { id, is_critical: false, content }
     }
 
-    pub fn critical(self) -> Extension {
+    pub(crate) fn critical(self) -> Extension {
         Extension { is_critical: true, ..self }
     }
 }
 
-pub const KEY_USAGE: &str = "2.5.29.15";
-pub const NAMES: &str = "2.5.29.17";
-pub const BASIC: &str = "2.5.29.19";
+pub(crate) const KEY_USAGE: &str = "2.5.29.15";
+pub(super) const NAMES: &str = "2.5.29.17";
+pub(crate) const BASIC: &str = "2.5.29.19";
 
-pub fn path_length(most: u8) -> Extension {
+pub(crate) fn path_length(most: u8) -> Extension {
     Extension::new(BASIC, sequence(&[value(1, [0xFF]), value(2, [most])])).critical()
 }
 
-pub fn names(names: &[Vec<u8>]) -> Extension {
+pub(super) fn names(names: &[Vec<u8>]) -> Extension {
     Extension::new(NAMES, sequence(names))
 }
 
-pub fn host(name: &str) -> Vec<u8> {
+pub(super) fn host(name: &str) -> Vec<u8> {
     value(0x82, name)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Signing {
+pub(super) enum Signing {
     /// ECDSA, or RSA with PKCS#1 1.5. Ed25519 ignores the hash.
     Plain(Hash),
     Pss(Hash),
@@ -105,7 +105,7 @@ pub enum Signing {
 }
 
 #[derive(Clone)]
-pub struct Spec {
+pub(super) struct Spec {
     pub key: Vec<u8>,
     pub signing: Signing,
     pub version: u8,
@@ -120,7 +120,7 @@ pub struct Spec {
 }
 
 #[derive(Clone, Copy, PartialEq)]
-pub enum Part {
+pub(super) enum Part {
     Version,
     Serial,
     /// The signature algorithm, in both fields that name it.
@@ -137,11 +137,11 @@ pub enum Part {
 }
 
 /// Transforms the encoded bytes of one part of a certificate.
-pub type Edit = Rc<dyn Fn(&[u8]) -> Vec<u8>>;
+pub(super) type Edit = Rc<dyn Fn(&[u8]) -> Vec<u8>>;
 
 impl Spec {
     /// A certificate for the host `m1.kv`, for all purposes.
-    pub fn holder() -> Spec {
+    pub(super) fn holder() -> Spec {
         Spec {
             key: new_key(),
             signing: Signing::Plain(Hash::Sha256),
@@ -155,25 +155,25 @@ impl Spec {
         }
     }
 
-    pub fn authority() -> Spec {
+    pub(super) fn authority() -> Spec {
         let basic = Extension::new(BASIC, sequence(&[value(1, [0xFF])])).critical();
         Spec { extensions: vec![basic], ..Spec::holder() }
     }
 
     /// Adds an extension, in place of one of the same kind.
-    pub fn with(self, extension: Extension) -> Spec {
+    pub(super) fn with(self, extension: Extension) -> Spec {
         let mut spec = self.without(extension.id);
         spec.extensions.push(extension);
         spec
     }
 
-    pub fn without(mut self, id: &str) -> Spec {
+    pub(super) fn without(mut self, id: &str) -> Spec {
         self.extensions.retain(|extension| extension.id != id);
         self
     }
 
     /// Changes the bytes of a part. The issuer signs the changed bytes.
-    pub fn edited(self, part: Part, edit: Edit) -> Spec {
+    pub(super) fn edited(self, part: Part, edit: Edit) -> Spec {
         Spec { edit: Some((part, edit)), ..self }
     }
 
@@ -185,7 +185,7 @@ impl Spec {
     }
 
     /// The subject, made unique by the name of an organisation.
-    pub fn subject(&self, organisation: &str) -> Vec<u8> {
+    pub(super) fn subject(&self, organisation: &str) -> Vec<u8> {
         let part = |id, text| value(0x31, sequence(&[oid(id), text]));
         let parts =
             [("2.5.4.10", value(0x0C, organisation)), ("2.5.4.3", self.common_name.clone())];
@@ -193,7 +193,7 @@ impl Spec {
     }
 
     /// The certificate in DER.
-    pub fn sign(&self, subject: &[u8], issuer: &[u8], issuer_key: &[u8]) -> Vec<u8> {
+    pub(super) fn sign(&self, subject: &[u8], issuer: &[u8], issuer_key: &[u8]) -> Vec<u8> {
         let forger = (self.signing == Signing::Forged).then(new_key);
         let signer = forger.as_deref().unwrap_or(issuer_key);
         let algorithm = self.written(Part::Algorithm, algorithm(&loaded(signer), self.signing));

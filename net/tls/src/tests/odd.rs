@@ -14,7 +14,7 @@ use super::cases::Case;
 use super::forge::*;
 use crate::keys::Hash;
 
-pub fn all() -> Vec<Case> {
+pub(super) fn all() -> Vec<Case> {
     let of_forms = [frames, subjects, dates, public_keys, signatures, rows_of_extensions];
     let of_extensions = [limits, other_extensions, alternative_names, uris, namesakes];
     let of_constraints = [subtrees, constrained_texts, constrained_addresses];

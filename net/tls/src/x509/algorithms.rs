@@ -32,7 +32,7 @@ pub(super) struct Algorithm<'a> {
 
 impl<'a> Algorithm<'a> {
     /// Reads the content of the sequence.
-    pub fn of(content: &'a [u8]) -> Option<Algorithm<'a>> {
+    pub(super) fn of(content: &'a [u8]) -> Option<Algorithm<'a>> {
         let mut fields = Reader(content);
         let id = fields.oid()?;
         let parameters = if fields.0.is_empty() { &[] } else { fields.any()?.whole };
@@ -40,7 +40,7 @@ impl<'a> Algorithm<'a> {
     }
 
     /// The signature scheme. `None` for SHA-1 and MD5, because their signatures can be forged.
-    pub fn scheme(self) -> Option<Scheme> {
+    pub(super) fn scheme(self) -> Option<Scheme> {
         Some(match dotted(self.id).as_str() {
             "1.2.840.113549.1.1.11" => Scheme::RsaPkcs1(Hash::Sha256),
             "1.2.840.113549.1.1.12" => Scheme::RsaPkcs1(Hash::Sha384),
@@ -87,7 +87,7 @@ pub(super) struct KeyInfo<'a> {
 }
 
 impl<'a> KeyInfo<'a> {
-    pub fn of(der: &'a [u8]) -> Option<KeyInfo<'a>> {
+    pub(super) fn of(der: &'a [u8]) -> Option<KeyInfo<'a>> {
         let mut fields = Reader(der).within(SEQUENCE)?;
         let (algorithm, (unused, bytes)) =
             (Algorithm::of(fields.content(SEQUENCE)?)?, fields.bits()?);
@@ -95,12 +95,12 @@ impl<'a> KeyInfo<'a> {
     }
 
     /// `None` for an unsupported kind.
-    pub fn key(&self) -> Option<PublicKey> {
+    pub(super) fn key(&self) -> Option<PublicKey> {
         PublicKey::of_parts(self.algorithm.both, self.bytes)
     }
 
     /// Why Go would refuse this key from the other side, if it would.
-    pub fn flaw(&self) -> Option<&'static str> {
+    pub(super) fn flaw(&self) -> Option<&'static str> {
         let is_whole = match self.algorithm.id {
             RSA => match self.rsa_bits() {
                 Some(bits) if bits > SENT_RSA_BITS_MAX => {

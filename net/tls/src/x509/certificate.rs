@@ -75,7 +75,7 @@ impl PublicKey {
 }
 
 impl Certificate {
-    pub fn of(der: &[u8]) -> Result<Certificate, String> {
+    pub(crate) fn of(der: &[u8]) -> Result<Certificate, String> {
         let names = Names { is_for_servers: true, is_for_clients: true, ..Names::default() };
         let mut certificate = Certificate {
             der: der.to_vec(),
@@ -161,7 +161,7 @@ impl Certificate {
     }
 
     /// Whether the certificate is valid at this time, in seconds since 1970.
-    pub fn is_valid(&self, now: i64) -> bool {
+    pub(crate) fn is_valid(&self, now: i64) -> bool {
         (self.names.begins..=self.names.ends).contains(&now)
     }
 
@@ -188,7 +188,7 @@ impl Certificate {
     }
 
     /// The key for verifying signatures. `None` for a key that Go cannot use for that.
-    pub fn checking_key(&self) -> Option<&PublicKey> {
+    pub(crate) fn checking_key(&self) -> Option<&PublicKey> {
         self.key.as_ref().filter(|key| key.rsa_exponent_bits().is_none_or(|bits| bits <= 31))
     }
 

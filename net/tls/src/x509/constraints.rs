@@ -82,7 +82,7 @@ struct Verdict {
 
 impl NameConstraints {
     /// Reads the extension. `None` if it is damaged, or a constraint is invalid.
-    pub fn of(mut value: Reader<'_>) -> Option<NameConstraints> {
+    pub(super) fn of(mut value: Reader<'_>) -> Option<NameConstraints> {
         let mut lists = value.within(SEQUENCE)?;
         let permitted = lists.optional(0xA0)?.unwrap_or_default();
         let excluded = lists.optional(0xA1)?.unwrap_or_default();
@@ -196,7 +196,7 @@ impl Network {
 
 impl Name {
     /// `Some(None)` for the kinds that Go does not check, and `None` for a name that is no text.
-    pub fn of(name: Value<'_>) -> Option<Option<Name>> {
+    pub(super) fn of(name: Value<'_>) -> Option<Option<Name>> {
         let kind = match name.tag {
             HOST => Name::Host,
             MAIL => Name::Mail,
@@ -208,7 +208,7 @@ impl Name {
     }
 
     /// Whether Go can parse this name. Go checks the full syntax only if a name constraint applies.
-    pub fn is_well_formed(&self) -> bool {
+    pub(crate) fn is_well_formed(&self) -> bool {
         match self {
             Name::Host(text) | Name::Mail(text) => text.is_ascii(),
             Name::Uri(uri) => uri.is_ascii() && host_and_port(uri).is_some(),
@@ -217,7 +217,7 @@ impl Name {
     }
 
     /// The name for a log line.
-    pub fn shown(&self) -> String {
+    pub(super) fn shown(&self) -> String {
         match self {
             Name::Host(host) => format!("DNS name {host:?}"),
             Name::Address(bytes) => {

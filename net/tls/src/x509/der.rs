@@ -7,18 +7,18 @@
 
 use x509_parser::asn1_rs::{ASN1DateTime, ASN1TimeZone};
 
-pub const BOOLEAN: u8 = 0x01;
-pub const INTEGER: u8 = 0x02;
-pub const BIT_STRING: u8 = 0x03;
-pub const OCTET_STRING: u8 = 0x04;
-pub const OID: u8 = 0x06;
-pub const SEQUENCE: u8 = 0x30;
-pub const SET: u8 = 0x31;
+pub(crate) const BOOLEAN: u8 = 0x01;
+pub(crate) const INTEGER: u8 = 0x02;
+pub(crate) const BIT_STRING: u8 = 0x03;
+pub(crate) const OCTET_STRING: u8 = 0x04;
+pub(crate) const OID: u8 = 0x06;
+pub(crate) const SEQUENCE: u8 = 0x30;
+pub(super) const SET: u8 = 0x31;
 /// The whole value NULL.
-pub const NULL: &[u8] = &[0x05, 0];
+pub(super) const NULL: &[u8] = &[0x05, 0];
 
 #[derive(Clone, Copy)]
-pub struct Value<'a> {
+pub(super) struct Value<'a> {
     pub tag: u8,
     pub content: &'a [u8],
     /// With its tag and its length.
@@ -27,10 +27,10 @@ pub struct Value<'a> {
 
 /// A cursor over DER bytes. Each method returns `None` if they are malformed.
 #[derive(Clone, Copy, Default)]
-pub struct Reader<'a>(pub &'a [u8]);
+pub(super) struct Reader<'a>(pub &'a [u8]);
 
 impl<'a> Reader<'a> {
-    pub fn any(&mut self) -> Option<Value<'a>> {
+    pub(super) fn any(&mut self) -> Option<Value<'a>> {
         let (&[tag, first], mut rest) = self.0.split_first_chunk()?;
         let mut length = usize::from(first);
         if first >= 0x80 {
@@ -45,26 +45,26 @@ impl<'a> Reader<'a> {
         Some(Value { tag, content, whole })
     }
 
-    pub fn value(&mut self, tag: u8) -> Option<Value<'a>> {
+    pub(super) fn value(&mut self, tag: u8) -> Option<Value<'a>> {
         self.any().filter(|value| value.tag == tag)
     }
 
-    pub fn content(&mut self, tag: u8) -> Option<&'a [u8]> {
+    pub(super) fn content(&mut self, tag: u8) -> Option<&'a [u8]> {
         self.value(tag).map(|value| value.content)
     }
 
     /// A reader for the content of the next value, which must have this tag.
-    pub fn within(&mut self, tag: u8) -> Option<Reader<'a>> {
+    pub(super) fn within(&mut self, tag: u8) -> Option<Reader<'a>> {
         self.content(tag).map(Reader)
     }
 
     /// The content of the next value if it has this tag, and `Some(None)` otherwise.
-    pub fn optional(&mut self, tag: u8) -> Option<Option<&'a [u8]>> {
+    pub(super) fn optional(&mut self, tag: u8) -> Option<Option<&'a [u8]>> {
         self.optional_as(tag, Some)
     }
 
     /// Like `optional`, with the content decoded by `read`.
-    pub fn optional_as<T>(
+    pub(crate) fn optional_as<T>(
         &mut self,
         tag: u8,
         read: impl FnOnce(&'a [u8]) -> Option<T>,
@@ -76,19 +76,22 @@ impl<'a> Reader<'a> {
         }
     }
 
-    pub fn oid(&mut self) -> Option<&'a [u8]> {
+    pub(crate) fn oid(&mut self) -> Option<&'a [u8]> {
         self.content(OID).filter(|id| is_small_oid(id))
     }
 
     /// The next value as a BIT STRING: the number of unused bits at its end, and its bytes.
-    pub fn bits(&mut self) -> Option<(u8, &'a [u8])> {
+    pub(super) fn bits(&mut self) -> Option<(u8, &'a [u8])> {
         let (&unused, bytes) = self.content(BIT_STRING)?.split_first()?;
         let zeros = bytes.last().map_or(0, |last| last.trailing_zeros().min(7));
         (u32::from(unused) <= zeros).then_some((unused, bytes))
     }
 
     /// All remaining values, each decoded by `read`.
-    pub fn each<T>(mut self, mut read: impl FnMut(Value<'a>) -> Option<T>) -> Option<Vec<T>> {
+    pub(super) fn each<T>(
+        mut self,
+        mut read: impl FnMut(Value<'a>) -> Option<T>,
+    ) -> Option<Vec<T>> {
         let mut all = Vec::new();
         while !self.0.is_empty() {
             all.push(read(self.any()?)?);
@@ -97,12 +100,12 @@ impl<'a> Reader<'a> {
     }
 
     /// Like `each`, for values that must be sequences.
-    pub fn rows<T>(self, mut read: impl FnMut(Reader<'a>) -> Option<T>) -> Option<Vec<T>> {
+    pub(super) fn rows<T>(self, mut read: impl FnMut(Reader<'a>) -> Option<T>) -> Option<Vec<T>> {
         self.each(|row| read(Reader(row.whole).within(SEQUENCE)?))
     }
 }
 
-pub fn boolean(content: &[u8]) -> Option<bool> {
+pub(super) fn boolean(content: &[u8]) -> Option<bool> {
     matches!(content, [0 | 0xFF]).then(|| content != [0])
 }
 
@@ -112,11 +115,11 @@ fn is_integer(content: &[u8]) -> bool {
 }
 
 /// Whether an INTEGER of any size is valid and not negative.
-pub fn is_natural(content: &[u8]) -> bool {
+pub(crate) fn is_natural(content: &[u8]) -> bool {
     is_integer(content) && content[0] < 0x80
 }
 
-pub fn integer(content: &[u8]) -> Option<i64> {
+pub(super) fn integer(content: &[u8]) -> Option<i64> {
     let sign = if is_natural(content) { 0 } else { -1 };
     let number = || content.iter().fold(sign, |sum, digit| (sum << 8) | i64::from(*digit));
     (is_integer(content) && content.len() <= 8).then(number)
@@ -127,17 +130,17 @@ fn arcs(id: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 /// Whether an object identifier is whole, and has as few bytes as possible.
-pub fn is_oid(id: &[u8]) -> bool {
+pub(crate) fn is_oid(id: &[u8]) -> bool {
     id.last().is_some_and(|last| *last < 0x80) && arcs(id).all(|arc| arc[0] != 0x80)
 }
 
 /// Like `is_oid`, but each number must also fit into 31 bits. Only policies may have larger numbers.
-pub fn is_small_oid(id: &[u8]) -> bool {
+pub(crate) fn is_small_oid(id: &[u8]) -> bool {
     is_oid(id) && arcs(id).all(|arc| (arc.len(), arc[0]) < (5, 0x88))
 }
 
 /// A UTCTime or a GeneralizedTime, in seconds since 1970.
-pub fn time(value: Value<'_>) -> Option<i64> {
+pub(super) fn time(value: Value<'_>) -> Option<i64> {
     let (digits, zone) =
         value.content.split_at(value.content.iter().position(|byte| b"Z+-".contains(byte))?);
     let numbers = pairs(digits)?;

@@ -44,7 +44,7 @@ pub(super) struct Policies {
 
 impl Policies {
     /// Takes one of the [`EXTENSIONS`]. `None` if it is damaged.
-    pub fn take(&mut self, id: &[u8], mut value: Reader<'_>) -> Option<()> {
+    pub(super) fn take(&mut self, id: &[u8], mut value: Reader<'_>) -> Option<()> {
         let policy = |row: &mut Reader<'_>| row.content(OID).map(<[u8]>::to_vec);
         match id {
             POLICIES => {

@@ -24,7 +24,7 @@ pub(super) struct Mailbox {
 }
 
 impl Mailbox {
-    pub fn of(text: &str) -> Option<Mailbox> {
+    pub(super) fn of(text: &str) -> Option<Mailbox> {
         let (local, rest) = text.strip_prefix('"').map_or_else(|| atoms(text), quoted)?;
         let domain =
             rest.strip_prefix('@').filter(|domain| text.is_ascii() && is_domain(domain))?;

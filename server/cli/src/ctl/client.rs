@@ -52,7 +52,7 @@ impl Client {
 
     /// The same client with a time limit that starts now.
     pub(crate) fn restarted(&self) -> Client {
-        let settings = self.settings.from_now();
+        let settings = self.settings.with_new_deadline();
         Client { cluster: self.cluster.until(settings.deadline), settings: Arc::new(settings) }
     }
 
@@ -68,7 +68,7 @@ impl Client {
             }
             Err(failure) => return Err(failure.into()),
         };
-        Client::new(Settings { caller, ..self.settings.from_now() })
+        Client::new(Settings { caller, ..self.settings.with_new_deadline() })
     }
 
     /// Makes a call and prints its answer. No call is made if the chosen output format does not

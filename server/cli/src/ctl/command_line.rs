@@ -22,7 +22,7 @@ use super::flags::{Flag, FlagError, Flags, Operands, first_word};
 pub(crate) use help::unknown_topic;
 pub use help::{options, page, usage};
 use table::ROOT;
-pub use table::watch_flags;
+pub(crate) use table::watch_flags;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
@@ -182,7 +182,7 @@ pub(super) fn root_usage() -> String {
 
 /// Parses one operation of a transaction: `put`, `get` or `del`, with flags and operands, but
 /// without global flags.
-pub fn parse_op(words: &[Vec<u8>]) -> Option<(Action, Flags, Operands)> {
+pub(crate) fn parse_op(words: &[Vec<u8>]) -> Option<(Action, Flags, Operands)> {
     let word = std::str::from_utf8(words.first()?).ok()?;
     let ops = ROOT
         .below

@@ -1,6 +1,6 @@
 //! The commands of `holdfast ctl`, with one module for each subject.
 
-pub mod auth;
+pub(crate) mod auth;
 pub mod check;
 pub mod cluster;
 pub mod compare;

@@ -38,7 +38,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_millis(50);
 
 /// Runs `console` until a signal ends the process.
-pub async fn run(mut session: Session) -> Result<(), Exit> {
+pub(super) async fn run(mut session: Session) -> Result<(), Exit> {
     let port = u16::try_from(session.invocation.flags.number("port"));
     let (Ok(port), []) = (port, session.operands()) else {
         let text = "console takes no arguments, and a --port from 0 to 65535";

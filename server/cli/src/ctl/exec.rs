@@ -12,7 +12,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, ExitStatus};
 
-pub fn command(words: &[Vec<u8>], variables: &[(&str, Vec<u8>)]) -> Command {
+pub(crate) fn command(words: &[Vec<u8>], variables: &[(&str, Vec<u8>)]) -> Command {
     let mut command = Command::new(OsStr::from_bytes(&words[0]));
     command.args(words[1..].iter().map(|word| OsStr::from_bytes(word)));
     command.envs(variables.iter().map(|(name, value)| (name, OsStr::from_bytes(value))));
@@ -20,7 +20,7 @@ pub fn command(words: &[Vec<u8>], variables: &[(&str, Vec<u8>)]) -> Command {
 }
 
 /// Go's message for a program's exit status; `None` if the program has succeeded.
-pub fn failure(status: ExitStatus) -> Option<String> {
+pub(crate) fn failure(status: ExitStatus) -> Option<String> {
     let core = if status.core_dumped() { " (core dumped)" } else { "" };
     match (status.code(), status.signal()) {
         (Some(0), _) => None,
@@ -53,7 +53,7 @@ const SIGNALS: [(i32, &str); 15] = [
 ];
 
 /// Go's message for a program that could not be started.
-pub fn not_started(program: &[u8], cause: &io::Error) -> String {
+pub(crate) fn not_started(program: &[u8], cause: &io::Error) -> String {
     let is_path = program.contains(&b'/');
     let shown = String::from_utf8_lossy(program);
     match cause.kind() {

@@ -4,14 +4,14 @@
 
 use holdfast_client::client::Failure;
 use holdfast_client::exit::Exit;
-pub use holdfast_client::lock_queue::oldest;
+pub(crate) use holdfast_client::lock_queue::oldest;
 use holdfast_client::lock_queue::{self, WaitError};
 use holdfast_net::proto::etcdserverpb as pb;
 
 use crate::ctl::client::Client;
 
 #[derive(Clone, Debug)]
-pub struct Place {
+pub(crate) struct Place {
     /// A client whose calls have no time limit.
     pub client: Client,
     pub key: Vec<u8>,
@@ -20,7 +20,7 @@ pub struct Place {
 
 impl Place {
     /// Takes a place at the end of the queue.
-    pub async fn take(
+    pub(crate) async fn take(
         client: &Client,
         name: &[u8],
         lease: i64,
@@ -35,7 +35,7 @@ impl Place {
     ///
     /// # Errors
     /// A call failed, or the place was lost in the meantime.
-    pub async fn wait(&self) -> Result<i64, Exit> {
+    pub(crate) async fn wait(&self) -> Result<i64, Exit> {
         self.place.wait().await.map_err(|error| match error {
             WaitError::Call(failure) => failure.into(),
             WaitError::Watch(reason) => Exit::new(Exit::ERROR, reason),
@@ -48,7 +48,7 @@ impl Place {
         self.place.deleted().await;
     }
 
-    pub async fn read(&self) -> Result<pb::RangeResponse, Failure> {
+    pub(crate) async fn read(&self) -> Result<pb::RangeResponse, Failure> {
         self.place.read().await
     }
 }

@@ -7,12 +7,12 @@
 //! Worked example: the answer of `put a 1` is `OK` in the format simple, one object in json, a line
 //! for each field of the header in fields, about 29 bytes in protobuf, and an error in table.
 
-pub mod fields;
+pub(crate) mod fields;
 pub mod json;
 pub(super) mod kubernetes;
-pub mod protobuf;
+pub(crate) mod protobuf;
 pub mod simple;
-pub mod table;
+pub(crate) mod table;
 
 use holdfast_client::exit::Exit;
 use holdfast_net::proto::etcdserverpb as pb;

@@ -131,7 +131,7 @@ impl Settings {
     ///
     /// # Errors
     /// There is no endpoint, or no password.
-    pub fn of_destination(&self, flags: &Flags, endpoints: &str) -> Result<Settings, Exit> {
+    pub(crate) fn of_destination(&self, flags: &Flags, endpoints: &str) -> Result<Settings, Exit> {
         Ok(Settings {
             endpoints: named(endpoints.split(','))?,
             secure: Secure::of(flags, "dest-"),
@@ -141,11 +141,11 @@ impl Settings {
     }
 
     /// The same settings for only one endpoint, with a time limit that starts now.
-    pub fn for_endpoint(&self, endpoint: &str) -> Settings {
-        Settings { endpoints: vec![endpoint.to_owned()], ..self.from_now() }
+    pub(crate) fn for_endpoint(&self, endpoint: &str) -> Settings {
+        Settings { endpoints: vec![endpoint.to_owned()], ..self.with_new_deadline() }
     }
 
-    pub fn from_now(&self) -> Settings {
+    pub(crate) fn with_new_deadline(&self) -> Settings {
         Settings { deadline: Instant::now() + self.time, ..self.clone() }
     }
 

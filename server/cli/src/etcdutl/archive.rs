@@ -34,7 +34,7 @@ use crate::ctl::flags::Flags;
 
 mod list;
 
-pub use list::list;
+pub(super) use list::list;
 
 /// Checks the command line. Returns whether `--write-out` asks for JSON, and not for text.
 fn is_json(line: &Line) -> Result<bool, Failure> {
@@ -74,7 +74,7 @@ impl Report {
 }
 
 /// Restores the archive into a directory that is removed afterwards.
-pub fn verify(line: &Line) -> Result<String, Failure> {
+pub(super) fn verify(line: &Line) -> Result<String, Failure> {
     let (is_json, mut report) = (is_json(line)?, Report::default());
     let verified = verify_timelines(&line.flags, &mut report);
     if verified.is_err() && IS_INTERRUPTED.load(Ordering::Acquire) {

@@ -9,7 +9,7 @@ use crate::ctl::flags::{Flag, Kind};
 type Command = command_line::Command<fn(&Line) -> Result<String, Failure>>;
 
 /// The aliases keep the abbreviations working that etcdutl has.
-pub const ROOT: Command = group(
+pub(crate) const ROOT: Command = group(
     NAME,
     "Commands for which no server needs to run",
     GLOBAL,

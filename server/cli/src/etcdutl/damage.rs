@@ -15,7 +15,7 @@ const REDUNDANT: i32 = 2;
 const LACKING: i32 = 3;
 
 /// Prints the report. Returns no further text.
-pub fn check(line: &Line) -> Result<String, Failure> {
+pub(super) fn check(line: &Line) -> Result<String, Failure> {
     let data_dir = line.one_operand("check")?;
     require_text(line.own_form()?)?;
     let (verdict, report) = restore::check_member(data_dir)?;
@@ -28,7 +28,7 @@ pub fn check(line: &Line) -> Result<String, Failure> {
 }
 
 /// Writes the snapshot, and prints the report, which may be too long for memory. Returns no further text.
-pub fn salvage(line: &Line) -> Result<String, Failure> {
+pub(super) fn salvage(line: &Line) -> Result<String, Failure> {
     let (data_dir, output) = (line.one_operand("salvage")?, line.path("output"));
     require_text(line.own_form()?)?;
     let [doubtful_keys, no_auth] =

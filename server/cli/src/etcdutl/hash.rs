@@ -7,7 +7,7 @@ use super::Failure;
 use super::line::Line;
 use super::print::{Field, print};
 
-pub fn run(line: &Line) -> Result<String, Failure> {
+pub(super) fn run(line: &Line) -> Result<String, Failure> {
     let filename = line.one_operand("hashkv").map_err(|failure| failure.sentence)?;
     let (revision, form) = (line.flags.number("rev"), line.form()?);
     let file = open_snapshot(filename)?;

@@ -15,13 +15,13 @@ use crate::ctl::flags::{Flag, Flags, invalid};
 /// The flags whose values need not be UTF-8. Only the first two may be empty.
 const PATHS: [&str; 6] = ["data-dir", "wal-dir", "archive-keys", "output", "snapshot", "work-dir"];
 
-pub struct Line {
+pub(crate) struct Line {
     pub flags: Flags,
     pub operands: Vec<OsString>,
 }
 
 impl Line {
-    pub fn check_values(&self, flags: &[Flag]) -> Result<(), Failure> {
+    pub(crate) fn check_values(&self, flags: &[Flag]) -> Result<(), Failure> {
         for Flag { name, .. } in flags.iter().filter(|flag| self.flags.changed(flag.name)) {
             let text = self.flags.text(name);
             if PATHS[2..].contains(name) && text.is_empty() {
@@ -34,7 +34,7 @@ impl Line {
     }
 
     /// Whether a flag is given, and has an effect.
-    pub fn has(&self, name: &str) -> bool {
+    pub(crate) fn has(&self, name: &str) -> bool {
         match name {
             "upload" => self.flags.switch(name),
             _ if PATHS.contains(&name) => self.flags.path(name).is_some(),
@@ -42,7 +42,7 @@ impl Line {
         }
     }
 
-    pub fn require(&self, names: &[&str]) -> Result<(), Failure> {
+    pub(crate) fn require(&self, names: &[&str]) -> Result<(), Failure> {
         let missing = names.iter().filter(|name| !self.has(name)).map(|name| format!("{name:?}"));
         match Vec::from_iter(missing).join(", ") {
             missing if missing.is_empty() => Ok(()),
@@ -51,40 +51,40 @@ impl Line {
     }
 
     /// Refuses the first of these flags that is given, because it contradicts `other`.
-    pub fn exclude(&self, names: &[&str], other: &str) -> Result<(), Failure> {
+    pub(crate) fn exclude(&self, names: &[&str], other: &str) -> Result<(), Failure> {
         names.iter().find(|name| self.has(name)).map_or(Ok(()), |name| {
             Err(with_usage(format!("the argument '--{name}' cannot be used with '{other}'")))
         })
     }
 
     /// The value of a flag that is required or has a default.
-    pub fn path(&self, name: &str) -> &Path {
+    pub(crate) fn path(&self, name: &str) -> &Path {
         self.flags.path(name).expect("the command has required it")
     }
 
-    pub fn one_operand(&self, command: &str) -> Result<&Path, Failure> {
+    pub(crate) fn one_operand(&self, command: &str) -> Result<&Path, Failure> {
         match &self.operands[..] {
             [operand] => Ok(Path::new(operand)),
             _ => Err(Failure::of_line(format!("{command} requires exactly one argument"))),
         }
     }
 
-    pub fn no_operand(&self) -> Result<(), Failure> {
+    pub(crate) fn no_operand(&self) -> Result<(), Failure> {
         self.operands.first().map_or(Ok(()), |word| {
             Err(with_usage(format!("unknown flag: {}", secrets::argument(&word.to_string_lossy()))))
         })
     }
 
-    pub fn form(&self) -> Result<Form, Failure> {
+    pub(crate) fn form(&self) -> Result<Form, Failure> {
         Form::named(self.flags.text("write-out"))
     }
 
     /// For a bad `--write-out`, Holdfast's own commands have the exit code 1, not etcdutl's 4.
-    pub fn own_form(&self) -> Result<Form, Failure> {
+    pub(crate) fn own_form(&self) -> Result<Form, Failure> {
         self.form().map_err(|failure| failure.sentence.into())
     }
 }
 
-pub fn with_usage(sentence: String) -> Failure {
+pub(super) fn with_usage(sentence: String) -> Failure {
     format!("{sentence}\nRun '{NAME} --help' for usage.").into()
 }

@@ -20,10 +20,10 @@ mod root;
 mod scale;
 mod upload;
 
-pub use restore::run as restore;
-pub use scale::run as scale;
+pub(super) use restore::run as restore;
+pub(super) use scale::run as scale;
 
-pub fn upload(line: &Line) -> Result<String, Failure> {
+pub(super) fn upload(line: &Line) -> Result<String, Failure> {
     line.no_operand()?;
     end_at_sigterm()?;
     upload::run()

@@ -11,7 +11,7 @@ use crate::ctl::print::table::draw;
 
 /// `--write-out`
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Form {
+pub(crate) enum Form {
     /// One line for each field.
     Fields,
     Json,
@@ -24,7 +24,7 @@ pub enum Form {
 
 impl Form {
     /// Parses `--write-out`. As in etcdutl, commands that ignore this flag do not check its value.
-    pub fn named(name: &str) -> Result<Form, Failure> {
+    pub(crate) fn named(name: &str) -> Result<Form, Failure> {
         match name {
             "fields" => Ok(Form::Fields),
             "json" => Ok(Form::Json),
@@ -40,7 +40,7 @@ fn unsupported(sentence: &str) -> Failure {
     Failure { code: Exit::BAD_FEATURE, sentence: sentence.to_owned() }
 }
 
-pub struct Field {
+pub(super) struct Field {
     /// The column title in a table.
     pub title: &'static str,
     /// The name in the format `fields`.
@@ -53,7 +53,7 @@ pub struct Field {
     pub value: Value,
 }
 
-pub fn print(fields: &[Field], form: Form) -> Result<String, Failure> {
+pub(super) fn print(fields: &[Field], form: Form) -> Result<String, Failure> {
     let texts = || fields.iter().map(|field| field.text.clone()).collect::<Vec<_>>();
     Ok(match form {
         Form::Simple => texts().join(", ") + "\n",

@@ -23,7 +23,7 @@ pub(super) const OF_ARCHIVES: [&str; 5] =
     ["from", "archive-keys", "to-revision", "to-time", "timeline"];
 
 /// Makes the data directory and returns the final message.
-pub fn run(line: &Line) -> Result<String, Failure> {
+pub(super) fn run(line: &Line) -> Result<String, Failure> {
     let (flags, unused) = (&line.flags, "initial-memory-map-size");
     if line.has(unused) {
         let size = go_notation::parse_uint(&size::expanded(flags.text(unused)), 0);

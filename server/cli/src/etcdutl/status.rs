@@ -17,7 +17,7 @@ use super::Failure;
 use super::line::Line;
 use super::print::{Field, print};
 
-pub fn run(line: &Line) -> Result<String, Failure> {
+pub(super) fn run(line: &Line) -> Result<String, Failure> {
     let (filename, form) = (line.one_operand("snapshot status")?, line.form()?);
     let file = open_snapshot(filename)?;
     let damaged = |why: String| Failure::from(format!("{}: {why}", filename.display()));

@@ -10,7 +10,7 @@ use super::line::Line;
 
 /// Explains that no defragmentation is needed. Also logs the message of etcdutl for which scripts
 /// wait.
-pub fn defrag(line: &Line) -> Result<String, Failure> {
+pub(super) fn defrag(line: &Line) -> Result<String, Failure> {
     line.require(&["data-dir"])?;
     let data_dir = line.path("data-dir");
     check_has_member(data_dir)?;
@@ -21,7 +21,7 @@ pub fn defrag(line: &Line) -> Result<String, Failure> {
 }
 
 /// Explains that the directory can be used as it is.
-pub fn migrate(line: &Line) -> Result<String, Failure> {
+pub(super) fn migrate(line: &Line) -> Result<String, Failure> {
     line.require(&["data-dir", "target-version"])?;
     let (data_dir, given) = (line.path("data-dir"), line.flags.text("target-version"));
     let version = given.split_once('.');

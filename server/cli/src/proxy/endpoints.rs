@@ -26,7 +26,7 @@ use crate::ctl::flags::{Flag, Flags};
 const PATIENCE: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Target {
+pub(crate) struct Target {
     /// The text in `--endpoints`, or the URL of a discovered endpoint.
     pub url: String,
     /// The member's SRV record, if it was discovered.
@@ -38,7 +38,7 @@ pub struct Target {
 ///
 /// # Errors
 /// The flags name no member, there are no records, or no discovered endpoint can be used.
-pub async fn of(flags: &Flags, ca: &str) -> Result<Vec<Target>, Fault> {
+pub(crate) async fn of(flags: &Flags, ca: &str) -> Result<Vec<Target>, Fault> {
     let given = flags.list("endpoints").iter().map(|url| url.trim()).filter(|url| !url.is_empty());
     let given = given.map(|url| Target { url: url.to_owned(), record: None }).collect();
     let domain = flags.text("discovery-srv");

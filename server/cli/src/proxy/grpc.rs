@@ -58,7 +58,7 @@ use super::{endpoints, fault};
 use crate::ctl::flags::Flags;
 use calls::{Proxy, ProxyServices};
 use members::{Members, Registration};
-pub use options::FLAGS;
+pub(crate) use options::FLAGS;
 use options::Options;
 use pages::Pages;
 use space::Space;
@@ -90,7 +90,7 @@ struct Started {
 ///
 /// # Errors
 /// The flags do not fit together, no member is named, or an address cannot be listened on.
-pub async fn run(flags: &Flags, mut signals: Signals) -> Result<i32, Fault> {
+pub(crate) async fn run(flags: &Flags, mut signals: Signals) -> Result<i32, Fault> {
     let started = tokio::select! {
         biased;
         signal = signals.next() => return Ok(signal),

@@ -53,7 +53,7 @@ const RETRY_DEFAULT: Duration = Duration::from_secs(300);
 const BUFFER: usize = 32 << 10;
 
 /// The flags of `etcd gateway start`.
-pub const FLAGS: &[Flag] = &[
+pub(crate) const FLAGS: &[Flag] = &[
     Flag::text("listen-addr", "127.0.0.1:23790", "Address to listen on."),
     Flag {
         name: "endpoints",
@@ -91,7 +91,7 @@ struct Gateway {
 ///
 /// # Errors
 /// The flags name no member, or the gateway cannot listen on its address.
-pub async fn run(flags: &Flags, mut signals: Signals) -> Result<i32, Fault> {
+pub(crate) async fn run(flags: &Flags, mut signals: Signals) -> Result<i32, Fault> {
     let started = tokio::select! {
         biased;
         signal = signals.next() => return Ok(signal),

@@ -32,7 +32,7 @@ use super::s3_transport::proxy::Proxies;
 use super::s3_transport::{Client, Network, Service};
 use crate::datadir::cause::unfit;
 use credentials::Checked;
-pub use settings::Settings;
+pub(crate) use settings::Settings;
 use uploads::Uploads;
 
 mod credentials;
@@ -43,7 +43,7 @@ mod tests;
 mod uploads;
 
 /// The timeout of a connection that transfers no byte.
-pub const STALL: Duration = Duration::from_secs(30);
+pub(crate) const STALL: Duration = Duration::from_secs(30);
 
 /// The time limit for retries. A retry keeps its signature, which S3 accepts for 15 minutes.
 const REPEAT_WITHIN: Duration = Duration::from_secs(600);
@@ -51,7 +51,7 @@ const REPEAT_WITHIN: Duration = Duration::from_secs(600);
 /// The most consecutive empty pages of a listing. S3 sends empty pages where many objects were deleted.
 const EMPTY_PAGES_MAX: usize = 10_000;
 
-pub struct Bucket {
+pub(crate) struct Bucket {
     store: AmazonS3,
     uploads: Uploads,
     /// Whether this is S3 Express, which cannot start a listing after a given key.
@@ -64,7 +64,7 @@ impl Bucket {
     ///
     /// # Errors
     /// A variable or the name cannot be used.
-    pub fn open(name: &str, settings: &Settings, stall: Duration) -> Result<Bucket, Cause> {
+    pub(crate) fn open(name: &str, settings: &Settings, stall: Duration) -> Result<Bucket, Cause> {
         let retry =
             RetryConfig { max_retries: 3, retry_timeout: REPEAT_WITHIN, ..RetryConfig::default() };
         let builder = settings.builder(name)?.with_retry(retry);
@@ -231,6 +231,6 @@ fn failure(why: String) -> Error {
 }
 
 /// The text of an error without its first part, which lists up to a thousand paths.
-pub fn cause(error: &Error) -> String {
+pub(crate) fn cause(error: &Error) -> String {
     std::error::Error::source(error).map_or_else(|| error.to_string(), ToString::to_string)
 }

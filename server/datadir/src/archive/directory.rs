@@ -52,7 +52,7 @@ const DEPTH_MAX: usize = 5;
 const READ_BYTES: usize = 256 << 10;
 
 #[derive(Debug)]
-pub struct Directory {
+pub(crate) struct Directory {
     root: PathBuf,
     cleaned: Mutex<Option<Instant>>,
     _lock: Option<OpenFolder>,
@@ -61,7 +61,7 @@ pub struct Directory {
 impl Directory {
     /// # Errors
     /// There is no such directory.
-    pub fn open(path: &Path) -> io::Result<Directory> {
+    pub(crate) fn open(path: &Path) -> io::Result<Directory> {
         let root = path.canonicalize()?;
         let _lock = OpenFolder::open(&root).ok().inspect(OpenFolder::keep_cleaners_out);
         Ok(Directory { root, cleaned: Mutex::new(None), _lock })
@@ -280,7 +280,7 @@ impl Drop for Unfinished {
 }
 
 /// Makes a private folder and its missing parents, so that they outlast a power loss.
-pub fn make_folder(path: &Path) -> io::Result<()> {
+pub(crate) fn make_folder(path: &Path) -> io::Result<()> {
     if path.is_dir() || path.as_os_str().is_empty() {
         return Ok(());
     }
@@ -379,7 +379,7 @@ fn described(location: ObjectPath, file: &Metadata) -> io::Result<ObjectMeta> {
     Ok(ObjectMeta { location, last_modified, size: file.len(), e_tag: None, version: None })
 }
 
-pub fn nothing() -> ListResult {
+pub(crate) fn nothing() -> ListResult {
     ListResult { common_prefixes: Vec::new(), objects: Vec::new(), extensions: Default::default() }
 }
 

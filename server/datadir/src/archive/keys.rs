@@ -21,7 +21,7 @@ use sha2::{Digest, Sha256};
 
 use crate::datadir::cause::unfit;
 
-pub const ENDING: &str = ".age";
+pub(crate) const ENDING: &str = ".age";
 
 /// The end of a sentence about objects that the given secret keys do not open.
 pub const OTHER_KEYS: &str =

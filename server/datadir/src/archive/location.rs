@@ -42,20 +42,20 @@ type Listed = futures_util::stream::BoxStream<'static, object_store::Result<Obje
 
 /// The directory or bucket of `--archive-url`.
 #[derive(Clone)]
-pub struct ArchiveLocation {
+pub(crate) struct ArchiveLocation {
     store: Arc<dyn ObjectStore>,
     folder: ObjectPath,
     url: Arc<str>,
 }
 
 #[derive(Clone, Debug)]
-pub struct Found {
+pub(crate) struct Found {
     pub object: Object,
     path: ObjectPath,
 }
 
 impl Found {
-    pub fn is_encrypted(&self) -> bool {
+    pub(crate) fn is_encrypted(&self) -> bool {
         self.path.as_ref().ends_with(ENDING)
     }
 }
@@ -67,7 +67,7 @@ impl fmt::Display for Found {
 }
 
 #[derive(Debug, Default)]
-pub struct Contents {
+pub(crate) struct Contents {
     /// Snapshots and log objects.
     pub found: Vec<Found>,
     /// For each timeline, the members of the cluster that writes it.
@@ -84,7 +84,7 @@ impl Contents {
     }
 
     /// The content without the objects' paths.
-    pub fn listing(&self) -> Listing {
+    pub(crate) fn listing(&self) -> Listing {
         let objects = self.found.iter().map(|found| found.object).collect();
         Listing { objects, owners: self.owners.clone(), begun: self.begun.clone() }
     }
@@ -95,7 +95,7 @@ impl ArchiveLocation {
     ///
     /// # Errors
     /// The URL is wrong, or there is no such directory.
-    pub fn open(url: &str) -> Result<ArchiveLocation, Cause> {
+    pub(crate) fn open(url: &str) -> Result<ArchiveLocation, Cause> {
         let (store, folder): (Arc<dyn ObjectStore>, _) = match kind(url).map_err(unfit)? {
             Kind::Directory(path) => {
                 let refused = |error| failed("use", path, &error);
@@ -116,7 +116,7 @@ impl ArchiveLocation {
 
     /// The clusters that have an archive at this URL. The URL may also name the folder of one
     /// cluster.
-    pub async fn clusters(&self) -> Result<Vec<(ClusterId, Folder)>, Cause> {
+    pub(crate) async fn clusters(&self) -> Result<Vec<(ClusterId, Folder)>, Cause> {
         let listed = self.store.list_with_delimiter(Some(&self.folder)).await;
         let listed = listed.map_err(|error| self.failed(&error))?;
         let cluster = |path: &ObjectPath| {
@@ -151,7 +151,7 @@ impl ArchiveLocation {
         u64::from_str_radix(name, 16).ok().map(ClusterId)
     }
 
-    pub fn of(&self, cluster: ClusterId) -> Folder {
+    pub(crate) fn of(&self, cluster: ClusterId) -> Folder {
         self.folder_at(self.folder.clone().join(format!("{:016x}", cluster.0)))
     }
 
@@ -169,7 +169,7 @@ impl ArchiveLocation {
 
 /// The archive of one cluster.
 #[derive(Clone)]
-pub struct Folder {
+pub(crate) struct Folder {
     place: ArchiveLocation,
     path: ObjectPath,
 }
@@ -186,7 +186,7 @@ impl Folder {
     }
 
     /// Lists all objects, or only one timeline's log objects that end after an index (`after`).
-    pub async fn list(&self, after: Option<(Timeline, Index)>) -> Result<Contents, Cause> {
+    pub(crate) async fn list(&self, after: Option<(Timeline, Index)>) -> Result<Contents, Cause> {
         let store = &self.place.store;
         let listed = match after {
             None => store.list(Some(&self.path)),
@@ -235,7 +235,7 @@ impl Folder {
     ///
     /// # Errors
     /// An object was not written.
-    pub async fn sign(&self, owners: &[Owner]) -> Result<(), Cause> {
+    pub(crate) async fn sign(&self, owners: &[Owner]) -> Result<(), Cause> {
         for owner in owners {
             let written =
                 self.place.store.put(&self.at(&owner.to_string()), Bytes::new().into()).await;
@@ -248,19 +248,24 @@ impl Folder {
     ///
     /// # Errors
     /// It was not written, or it is not known whether it was.
-    pub async fn put(&self, name: &Name, content: Bytes, is_encrypted: bool) -> Result<(), Cause> {
+    pub(crate) async fn put(
+        &self,
+        name: &Name,
+        content: Bytes,
+        is_encrypted: bool,
+    ) -> Result<(), Cause> {
         let written = self.place.store.put(&self.object(name, is_encrypted), content.into()).await;
         written.map(drop).map_err(|error| self.place.failed(&error))
     }
 
     /// Begins to write an object of any size. The object exists after the writer's shutdown.
-    pub fn write(&self, name: &Name, is_encrypted: bool) -> BufWriter {
+    pub(crate) fn write(&self, name: &Name, is_encrypted: bool) -> BufWriter {
         let path = self.object(name, is_encrypted);
         BufWriter::with_capacity(self.place.store.clone(), path, PART_BYTES).with_max_concurrency(2)
     }
 
     /// Removes objects. An object that does not exist is not an error.
-    pub async fn remove(&self, names: &[Name]) -> Result<(), Cause> {
+    pub(crate) async fn remove(&self, names: &[Name]) -> Result<(), Cause> {
         let paths: Vec<_> = names
             .iter()
             .flat_map(|name| [false, true].map(|is_encrypted| Ok(self.object(name, is_encrypted))))
@@ -276,11 +281,7 @@ impl Folder {
         result
     }
 
-    pub fn is_directory(&self) -> bool {
-        matches!(kind(&self.place.url), Ok(Kind::Directory(_)))
-    }
-
-    pub async fn read(
+    pub(crate) async fn read(
         &self,
         found: &Found,
     ) -> Result<impl futures_util::Stream<Item = Result<Bytes, Cause>> + Unpin + use<>, Cause> {

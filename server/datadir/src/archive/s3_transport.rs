@@ -63,7 +63,7 @@ const ANSWER_BYTES_MAX: usize = 8 << 20;
 /// once, and a slow uplink then shows no progress for minutes.
 const UNSENT_BYTES_MAX: u32 = 128 << 10;
 
-pub struct Network {
+pub(crate) struct Network {
     /// `AWS_CA_BUNDLE`, which replaces the certificates that the system trusts.
     ca_bundle: Option<PathBuf>,
     proxies: Proxies,
@@ -73,7 +73,7 @@ pub struct Network {
 }
 
 #[derive(Clone)]
-pub enum Service {
+pub(crate) enum Service {
     Store,
     /// The service that gives credentials to a machine or pod.
     Credentials {
@@ -84,10 +84,10 @@ pub enum Service {
 
 /// Marks a request whose answer is the content of an object.
 #[derive(Clone)]
-pub struct Download;
+pub(crate) struct Download;
 
 #[derive(Clone)]
-pub struct Client {
+pub(crate) struct Client {
     pub network: Arc<Network>,
     pub service: Service,
 }
@@ -146,12 +146,12 @@ impl Client {
 }
 
 impl Network {
-    pub fn new(ca_bundle: Option<PathBuf>, proxies: Proxies, stall: Duration) -> Network {
+    pub(crate) fn new(ca_bundle: Option<PathBuf>, proxies: Proxies, stall: Duration) -> Network {
         Network { ca_bundle, proxies, stall, tls: Mutex::new(None) }
     }
 
     /// Checks the variables that requests to `endpoint` need. Sends nothing.
-    pub fn check(&self, endpoint: &Uri) -> Result<(), Cause> {
+    pub(crate) fn check(&self, endpoint: &Uri) -> Result<(), Cause> {
         self.proxies.of(endpoint)?;
         if is_secure(endpoint) { self.trust().map(drop) } else { Ok(()) }
     }

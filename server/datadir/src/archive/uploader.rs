@@ -78,7 +78,7 @@ impl LastError {
     }
 }
 
-pub struct Uploader {
+pub(crate) struct Uploader {
     orders: UnboundedSender<Job>,
     done: Finished,
     fingerprint: Option<u64>,
@@ -89,7 +89,7 @@ pub struct Uploader {
 
 impl Uploader {
     /// Starts the thread. It calls `open` until that succeeds, and calls `wake` after each order.
-    pub fn start(
+    pub(crate) fn start(
         open: impl Fn() -> Result<Folder, Cause> + Send + 'static,
         keys: Option<PublicKeys>,
         wake: ThreadWake,

@@ -42,7 +42,7 @@ pub struct EtcdDir {
     _locked: File,
 }
 
-pub fn database_file(data_dir: &Path) -> PathBuf {
+pub(crate) fn database_file(data_dir: &Path) -> PathBuf {
     data_dir.join("member/snap/db")
 }
 
@@ -191,7 +191,7 @@ fn names_file(error: &holdfast_etcdfile::Error) -> bool {
     matches!(error, Error::Log { .. } | Error::Unreadable { .. })
 }
 
-pub fn has_log(folder: &Path) -> io::Result<bool> {
+pub(crate) fn has_log(folder: &Path) -> io::Result<bool> {
     let files = match fs::read_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
         files => files?,

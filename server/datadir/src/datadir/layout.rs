@@ -83,7 +83,7 @@ pub(crate) struct Layout {
 
 /// Where a start finds the member's data. The table at the top of this file has the rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum State {
+pub(crate) enum State {
     /// The member's data is in `member`, or will be made there.
     InMember,
     /// `member` has the data of etcd. An import copies it into `holdfast`.
@@ -97,7 +97,7 @@ pub enum State {
 }
 
 impl Layout {
-    pub fn of(data_dir: &Path) -> Layout {
+    pub(crate) fn of(data_dir: &Path) -> Layout {
         let (member, side) = (data_dir.join("member"), data_dir.join("holdfast"));
         Layout { data_dir: data_dir.to_path_buf(), member, side }
     }
@@ -106,7 +106,7 @@ impl Layout {
     ///
     /// # Errors
     /// The directory cannot be read, or it is not clear which data is valid. The text says what to do.
-    pub fn state(&self, wal_dir: Option<&Path>) -> Result<State, Cause> {
+    pub(crate) fn state(&self, wal_dir: Option<&Path>) -> Result<State, Cause> {
         let (member, side) = (self.member.display(), self.side.display());
         if exists(&self.member)? && !self.member.is_dir() {
             return Err(unfit(format!(
@@ -173,7 +173,7 @@ impl Layout {
     }
 
     /// Refuses to create an empty member inside the `member` folder of another data directory.
-    pub fn refuse_nesting(&self) -> Result<(), Cause> {
+    pub(crate) fn refuse_nesting(&self) -> Result<(), Cause> {
         if !has_superblock(&self.data_dir)? || exists(&self.member)? || exists(&self.side)? {
             return Ok(());
         }
@@ -184,7 +184,7 @@ impl Layout {
     }
 
     /// The folder that has the member's data in this state, or will get it.
-    pub fn folder(&self, state: State) -> &Path {
+    pub(crate) fn folder(&self, state: State) -> &Path {
         match state {
             State::ToImport | State::ToMigrate => &self.side,
             State::Replaced if self.has_data_of_etcd() == Ok(true) => &self.side,
@@ -193,13 +193,13 @@ impl Layout {
     }
 
     /// Whether `member` has etcd's database or log.
-    pub fn has_data_of_etcd(&self) -> Result<bool, Cause> {
+    pub(crate) fn has_data_of_etcd(&self) -> Result<bool, Cause> {
         let log = self.member.join("wal");
         // Earlier releases have left etcd's imported log in `--wal-dir`.
         Ok(self.has_database_of_etcd() || (!log::is_marked(&log) && has_file(&log, &["wal"])?))
     }
 
-    pub fn has_database_of_etcd(&self) -> bool {
+    pub(crate) fn has_database_of_etcd(&self) -> bool {
         self.member.join(DATABASE).is_file()
     }
 
@@ -218,7 +218,7 @@ impl Layout {
 
     /// Whether the operator has put a part of the side folder (`holdfast`) on its own file system.
     /// In `member`, that data might not fit, or would be on the wrong disk.
-    pub fn side_is_apart(&self) -> bool {
+    pub(crate) fn side_is_apart(&self) -> bool {
         let device = |path: &PathBuf| fs::metadata(path).ok().map(|meta| meta.dev());
         let usual = [device(&self.data_dir), device(&self.member)];
         let log = Some(self.side.join("wal")).filter(|log| !log.is_symlink());
@@ -228,18 +228,18 @@ impl Layout {
     }
 
     /// A folder of the side folder's data that is a mount point, and so cannot be moved.
-    pub fn mount_in_side(&self) -> Option<PathBuf> {
+    pub(crate) fn mount_in_side(&self) -> Option<PathBuf> {
         ["data", "wal"].into_iter().map(|name| self.side.join(name)).find(|part| is_mounted(part))
     }
 
     /// Whether the side folder has the note that keeps earlier releases out.
-    pub fn is_fenced(&self) -> bool {
+    pub(crate) fn is_fenced(&self) -> bool {
         fs::read(self.side.join(DISOWNED)).is_ok_and(|note| note == FENCE.as_bytes())
     }
 
     /// Whether a restore may fill the directory: it is missing, empty, or as a reset or a failed
     /// restore leaves it.
-    pub fn is_free(&self) -> bool {
+    pub(crate) fn is_free(&self) -> bool {
         let is_left = |path: &PathBuf| match names(path) {
             _ if is_write_check(path) => true,
             Ok(inside) if *path == self.member => {

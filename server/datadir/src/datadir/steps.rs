@@ -52,7 +52,7 @@ pub(super) enum Step {
 }
 
 impl Step {
-    pub fn run(&self) -> Result<(), Cause> {
+    pub(super) fn run(&self) -> Result<(), Cause> {
         let (verb, path, done) = match self {
             Step::Folder(path) => ("make", path, make_folder(path)),
             Step::Write(path, text) => ("write", path, write(path, text)),

@@ -94,7 +94,7 @@ impl Volumes {
     ///
     /// # Errors
     /// A volume is too small, or the disk fails.
-    pub fn begin_import(
+    pub(crate) fn begin_import(
         disk: Arc<dyn Disk>,
         identity: EngineIdentity,
         at: Position,

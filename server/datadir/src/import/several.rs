@@ -12,7 +12,7 @@ use crate::shell::quoted;
 
 /// Says why the data is not imported, and how to move all members. `last` is index and term of
 /// the log's last entry.
-pub fn advice(data_dir: &Path, members: &[Member], last: (u64, u64)) -> String {
+pub(super) fn advice(data_dir: &Path, members: &[Member], last: (u64, u64)) -> String {
     let place = data_dir.to_string_lossy();
     let place = place.trim_end_matches('/');
     let (newest, new) = (quoted(&format!("{place}.newest")), quoted(&format!("{place}.holdfast")));

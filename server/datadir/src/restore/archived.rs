@@ -189,7 +189,7 @@ impl Archived {
     /// # Errors
     /// There is no snapshot before the wanted revision. The snapshot of that revision may have later
     /// changes of leases, and another member may have found an earlier snapshot.
-    pub fn check_alike(plan: &Plan, target: Target) -> Result<(), Cause> {
+    pub(crate) fn check_alike(plan: &Plan, target: Target) -> Result<(), Cause> {
         if let Target::Revision(revision) = target
             && plan.base.name.end().revision >= revision
         {

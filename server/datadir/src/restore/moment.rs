@@ -30,7 +30,7 @@ pub(super) struct ArchiveMoment {
 }
 
 impl ArchiveMoment {
-    pub fn find(
+    pub(super) fn find(
         archived: Archived,
         target: Target,
         timeline: Option<Timeline>,

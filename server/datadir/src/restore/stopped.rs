@@ -67,7 +67,7 @@ impl Stopped {
     /// # Errors
     /// The member runs, or its data is damaged. With `may_skip_log`, a log that cannot be read is
     /// no error.
-    pub fn open(path: &Path, may_skip_log: bool) -> Result<Option<Stopped>, Cause> {
+    pub(super) fn open(path: &Path, may_skip_log: bool) -> Result<Option<Stopped>, Cause> {
         let Some(folder) = folder_of(path, has_superblock)? else { return Ok(None) };
         let _locks = locks(&folder)?;
         if is_bare_state(&folder) && !may_skip_log {
@@ -91,7 +91,7 @@ impl Stopped {
     ///
     /// # Errors
     /// The member's data is damaged, or there is no room.
-    pub fn snapshot_file(&self) -> Result<File, Cause> {
+    pub(super) fn snapshot_file(&self) -> Result<File, Cause> {
         let folder = std::env::temp_dir();
         let unwritable = |error: io::Error| {
             FaultKind::Disk(SystemError::of(&error)).because(format!(
@@ -129,7 +129,7 @@ impl MemberFiles {
     ///
     /// # Errors
     /// There are none, the member runs, or a file cannot be opened for another reason than damage.
-    pub fn open(path: &Path) -> Result<MemberFiles, Cause> {
+    pub(super) fn open(path: &Path) -> Result<MemberFiles, Cause> {
         let folder = folder_of(path, has_any_file)?.ok_or_else(|| unfit(no_member(path)))?;
         let files = MemberFiles { _locks: locks(&folder)?, folder };
         check_access(&files.folder)?;
@@ -137,12 +137,12 @@ impl MemberFiles {
     }
 
     /// A disk with these files. Changes to it stay in memory.
-    pub fn disk(&self) -> Overlay {
+    pub(super) fn disk(&self) -> Overlay {
         Overlay::new(&self.folder)
     }
 
     /// The readable part of the checkpoint, and the member's ids from the superblock or the log.
-    pub fn inspect(&self) -> Result<(Inspection, Option<EngineIdentity>), Cause> {
+    pub(super) fn inspect(&self) -> Result<(Inspection, Option<EngineIdentity>), Cause> {
         let disk = Arc::new(self.disk());
         let of_log = || {
             LogInspection::owner(&*disk).map(|(cluster, member)| EngineIdentity { cluster, member })

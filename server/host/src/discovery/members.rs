@@ -29,7 +29,7 @@ use super::wrong;
 
 /// A member as its flags describe it.
 #[derive(Clone, Copy, Debug)]
-pub struct Own<'a> {
+pub(crate) struct Own<'a> {
     pub name: &'a str,
     /// `--initial-advertise-peer-urls`
     pub peer_urls: &'a [MemberUrl],
@@ -39,7 +39,7 @@ pub struct Own<'a> {
 ///
 /// # Errors
 /// DNS has no records for the cluster, or none of them names this member.
-pub async fn listed(
+pub(crate) async fn listed(
     resolver: &Resolver,
     own: Own<'_>,
     domain: &str,

@@ -69,7 +69,11 @@ struct Registry<'a> {
 ///
 /// # Errors
 /// The cluster is full or has no size, or the service refuses the client.
-pub async fn join(flags: &DiscoveryService, id: MemberId, own: String) -> Result<String, Cause> {
+pub(crate) async fn join(
+    flags: &DiscoveryService,
+    id: MemberId,
+    own: String,
+) -> Result<String, Cause> {
     let client = client(flags)?;
     let key = format!("{ROOT}/{}/members/{}", flags.token, Hex(id.0));
     let registry = Registry { flags, client, key, own };

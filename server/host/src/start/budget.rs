@@ -64,10 +64,10 @@ const WARNING_PERIODS: u32 = 300;
 
 /// The budget in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Budget(pub usize);
+pub(super) struct Budget(pub usize);
 
 impl Budget {
-    pub fn of(config: &Config) -> Budget {
+    pub(super) fn of(config: &Config) -> Budget {
         let chosen = || Budget::chosen(memory::available(Path::new("/")));
         config.memory_bytes.map_or_else(chosen, Budget)
     }
@@ -82,7 +82,7 @@ impl Budget {
     }
 
     /// The configured limits, with those on memory fitted to the budget.
-    pub fn limits(self, config: &Config) -> Limits {
+    pub(super) fn limits(self, config: &Config) -> Limits {
         let (Budget(bytes), limits) = (self, config.limits.clone());
         let answer_bytes_max = config.answer_memory_bytes.unwrap_or((bytes / 2).max(1));
         info!(bytes, "memory budget");
@@ -100,33 +100,33 @@ impl Budget {
 
     /// The memory for answers. One that cannot be sent in pieces may take half of the budget, or
     /// the configured limit for all answers if that is larger.
-    pub fn answer_memory(self, limits: &Limits) -> AnswerMemory {
+    pub(super) fn answer_memory(self, limits: &Limits) -> AnswerMemory {
         let all = limits.answer_bytes_max;
         AnswerMemory::with_hold_limit(all, all.max(self.0 / 2))
     }
 
     /// The ceiling for the memory of all clients' connections (law 5).
-    pub fn ceiling(self, limits: &Limits) -> Ceiling {
+    pub(super) fn ceiling(self, limits: &Limits) -> Ceiling {
         Ceiling::new(limits.answer_bytes_max.max(self.0 / 2))
     }
 
     /// The most client connections. The ceiling does not count the buffers that each one has.
-    pub fn connections_max(self) -> usize {
+    pub(super) fn connections_max(self) -> usize {
         (self.0 / CONNECTION_BYTES).max(CONNECTIONS_MIN)
     }
 
     /// The cache of a member that shares its process.
-    pub fn fixed_cache(self) -> Arc<ValueCache> {
+    pub(crate) fn fixed_cache(self) -> Arc<ValueCache> {
         Arc::new(ValueCache::new(self.0 / 4))
     }
 
     /// Starts the thread that drops unused values from a cache of fixed size.
-    pub fn age(cache: Arc<ValueCache>) -> std::io::Result<PeriodicThread> {
+    pub(super) fn age(cache: Arc<ValueCache>) -> std::io::Result<PeriodicThread> {
         PeriodicThread::spawn("holdfast-memory", ValueCache::AGEING_PERIOD, move || cache.age())
     }
 
     /// The cache of a member that owns its process, and the thread that adjusts the cache's limit.
-    pub fn adjusted_cache(
+    pub(crate) fn adjusted_cache(
         self,
         answers: AnswerMemory,
         ceiling: Ceiling,

@@ -47,7 +47,11 @@ pub(super) enum Unreached {
 
 impl<R: Runtime> PeerNetwork<'_, R> {
     /// The result of `work`, or `None` if it takes longer than `patience`.
-    pub async fn within<T>(&self, patience: Duration, work: impl Future<Output = T>) -> Option<T> {
+    pub(super) async fn within<T>(
+        &self,
+        patience: Duration,
+        work: impl Future<Output = T>,
+    ) -> Option<T> {
         tokio::select! {
             biased;
             done = work => Some(done),
@@ -56,7 +60,7 @@ impl<R: Runtime> PeerNetwork<'_, R> {
     }
 
     /// Connects to a peer URL. Each address of its host and the TLS handshake may take `patience`.
-    pub async fn dial(
+    pub(super) async fn dial(
         &self,
         url: &str,
         patience: Duration,
@@ -93,7 +97,7 @@ impl<R: Runtime> PeerNetwork<'_, R> {
         race(places, |place| attempt(place.to_string()), |pause| self.runtime.sleep(pause)).await
     }
 
-    pub async fn listen(&self, url: &MemberUrl) -> Result<PeerListener<R>, Fault> {
+    pub(super) async fn listen(&self, url: &MemberUrl) -> Result<PeerListener<R>, Fault> {
         let refused = |error| {
             Fault::system(
                 "cannot listen",
@@ -107,7 +111,7 @@ impl<R: Runtime> PeerNetwork<'_, R> {
 
     /// Accepts connections until `closing` is ready, and passes each to `serve` for at most `patience`.
     /// Returns when the last one has ended.
-    pub async fn serve(
+    pub(super) async fn serve(
         &self,
         listeners: Vec<PeerListener<R>>,
         closing: impl Future<Output = ()>,

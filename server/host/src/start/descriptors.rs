@@ -38,7 +38,7 @@ const CLIENTS_MIN: usize = 3;
 const LEFT_TO_OTHERS: usize = 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Shares {
+pub(super) struct Shares {
     limit: usize,
     /// The files that the disk keeps open. A file that was written has two descriptors.
     pub files: usize,
@@ -49,7 +49,7 @@ pub struct Shares {
 }
 
 impl Shares {
-    pub fn current() -> Shares {
+    pub(super) fn current() -> Shares {
         let limit = getrlimit(Resource::Nofile).current;
         Shares::of(limit.map_or(usize::MAX, |all| usize::try_from(all).unwrap_or(usize::MAX)))
     }
@@ -64,7 +64,7 @@ impl Shares {
     }
 
     /// The most client connections of a proxy. It also needs descriptors to reach the members.
-    pub fn connections(self) -> usize {
+    pub(super) fn connections(self) -> usize {
         (self.limit - LEFT_TO_OTHERS.min(self.limit / 2)).min(Semaphore::MAX_PERMITS)
     }
 
@@ -72,7 +72,7 @@ impl Shares {
     ///
     /// # Errors
     /// The limit is too low for a member with this configuration.
-    pub fn clients(self, config: &Config) -> Result<usize, Fault> {
+    pub(super) fn clients(self, config: &Config) -> Result<usize, Fault> {
         let listeners = [
             &config.listen_client,
             &config.listen_peer,
@@ -108,7 +108,7 @@ impl Shares {
 }
 
 /// Raises the soft limit of open files, which is low on many systems, to the hard limit.
-pub fn raise_limit() {
+pub(crate) fn raise_limit() {
     let limit = getrlimit(Resource::Nofile);
     // If the system refuses this, the member accepts fewer connections.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });

@@ -106,7 +106,7 @@ pub(super) struct Advised {
 
 impl Advised {
     /// Logs a problem that the member has found and that does not stop it.
-    pub fn log(&self, Found { finding, seen, remedy, listed_name, .. }: &Found) {
+    pub(super) fn log(&self, Found { finding, seen, remedy, listed_name, .. }: &Found) {
         let Advised { name, id, data_dir, peer_urls } = self;
         let listed_name = listed_name.as_ref().unwrap_or(name);
         let to = Addressee { name, listed_name, id, data_dir, peer_urls };
@@ -126,7 +126,7 @@ pub(super) struct Elections {
 }
 
 impl Elections {
-    pub fn log_fact(&self, own: Own, fact: &Fact) {
+    pub(crate) fn log_fact(&self, own: Own, fact: &Fact) {
         let me = Hex(own.member.0);
         match *fact {
             Fact::BecameRole { role, term: Term(term) } => {
@@ -174,7 +174,7 @@ pub(super) struct Compactions {
 }
 
 impl Compactions {
-    pub fn record(&self, fact: &Fact, state: &dyn View) {
+    pub(super) fn record(&self, fact: &Fact, state: &dyn View) {
         match *fact {
             Fact::Compacted { .. } => self.has_begun.set(true),
             // After a snapshot is installed, this fact has the revision -1 if nothing was ever compacted.
@@ -185,7 +185,7 @@ impl Compactions {
         }
     }
 
-    pub fn end_turn(&self, turn: &TurnTimes) {
+    pub(super) fn end_turn(&self, turn: &TurnTimes) {
         if self.has_begun.take() {
             self.began.set(Some(turn.began));
         }

@@ -55,7 +55,7 @@ pub(super) const SOUGHT: Duration = Duration::from_millis(1200);
 const GREETING: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MemberIdentity {
+pub(crate) struct MemberIdentity {
     pub member: MemberId,
     pub cluster: ClusterId,
     /// The members that the cluster began with.

@@ -9,7 +9,7 @@ use rustix::mm::{MlockAllFlags, mlockall};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Locks all current and future pages of this process in memory.
-pub fn lock() -> Result<(), Fault> {
+pub(super) fn lock() -> Result<(), Fault> {
     let unlimited = Rlimit { current: None, maximum: None };
     let locked = match getrlimit(Resource::Memlock).current {
         None => Ok(()),

@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 
 /// Bytes of memory that this process may use. `None` if the system does not say. `root` is `/`
 /// except in tests.
-pub fn available(root: &Path) -> Option<u64> {
+pub(super) fn available(root: &Path) -> Option<u64> {
     let groups = read(root, "/proc/self/cgroup");
     let mounts = read(root, "/proc/self/mountinfo");
     let limits = mounts.lines().filter_map(Mount::parse).flat_map(|mount| {

@@ -12,7 +12,7 @@ use super::query::Query;
 use super::{PLAIN, Probe, Reply, error, json, plain, typed};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Endpoint {
+pub(super) enum Endpoint {
     Health,
     Livez(&'static [Test]),
     Readyz(&'static [Test]),
@@ -20,7 +20,7 @@ pub enum Endpoint {
 
 /// One check of `/livez` or `/readyz`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Test {
+pub(super) enum Test {
     /// No CORRUPT alarm is active, and no data wait for a repair.
     DataCorruption,
     SerializableRead,
@@ -58,7 +58,7 @@ impl Test {
 }
 
 impl Endpoint {
-    pub fn of(path: &str) -> Option<Endpoint> {
+    pub(super) fn of(path: &str) -> Option<Endpoint> {
         match path {
             "/health" => Some(Endpoint::Health),
             "/livez" => Some(Endpoint::Livez(LIVEZ)),
@@ -74,7 +74,7 @@ impl Endpoint {
         }
     }
 
-    pub async fn answer(self, probe: &impl Probe, query: &Query) -> Reply {
+    pub(super) async fn answer(self, probe: &impl Probe, query: &Query) -> Reply {
         match self {
             Endpoint::Health => health(probe, query).await,
             Endpoint::Livez(tests) => checks(tests, Check::Livez, probe, query).await,

@@ -37,16 +37,16 @@ mod call;
 mod convert;
 mod memory_budget;
 mod objects;
-pub mod socket;
+pub(crate) mod socket;
 mod streaming_call;
 
 use call::Call;
-pub use call::MemberServices;
+pub(crate) use call::MemberServices;
 pub(super) use call::{Answers, Open};
 use convert::{error_json, read};
-pub use memory_budget::MemoryBudget;
+pub(crate) use memory_budget::MemoryBudget;
 use objects::{Object, Objects, Patience, Source};
-pub use streaming_call::StreamingCall;
+pub(crate) use streaming_call::StreamingCall;
 
 /// How long a request's JSON may take to arrive.
 const PATIENCE: Duration = Duration::from_secs(60);

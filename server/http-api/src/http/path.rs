@@ -15,7 +15,7 @@ use super::{Body, Reply, error, typed};
 
 /// Normalizes the path of a request. `has_gateway` tells whether `/v3/` is served. Returns a
 /// response if the path is malformed or is redirected.
-pub fn normalize<B>(request: &mut Request<B>, has_gateway: bool) -> Option<Reply> {
+pub(crate) fn normalize<B>(request: &mut Request<B>, has_gateway: bool) -> Option<Reply> {
     let malformed = || Some(error(StatusCode::BAD_REQUEST, "400 Bad Request"));
     let given = request.uri().path();
     if !given.starts_with('/') {

@@ -7,11 +7,11 @@ use percent_encoding::percent_decode_str;
 
 /// Names and values, decoded, in order.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Query(Vec<(String, String)>);
+pub(super) struct Query(Vec<(String, String)>);
 
 impl Query {
     /// Splits and decodes a query. Pairs that cannot be decoded are left out, as in Go.
-    pub fn parse(text: Option<&str>) -> Query {
+    pub(super) fn parse(text: Option<&str>) -> Query {
         let parts = text.unwrap_or("").split('&').filter(|part| !part.is_empty());
         let pairs = parts.filter(|part| !part.contains(';')).filter_map(|part| {
             let (name, value) = part.split_once('=').unwrap_or((part, ""));
@@ -20,15 +20,15 @@ impl Query {
         Query(pairs.collect())
     }
 
-    pub fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+    pub(super) fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         self.0.iter().filter(move |(own, _)| own == name).map(|(_, value)| value.as_str())
     }
 
-    pub fn first(&self, name: &str) -> Option<&str> {
+    pub(super) fn first(&self, name: &str) -> Option<&str> {
         self.0.iter().find(|(own, _)| own == name).map(|(_, value)| value.as_str())
     }
 
-    pub fn has(&self, name: &str) -> bool {
+    pub(super) fn has(&self, name: &str) -> bool {
         self.first(name).is_some()
     }
 }

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::{Reply, typed};
 
-pub fn page() -> Reply {
+pub(super) fn page() -> Reply {
     let arguments = holdfast_tls::secrets::command_line(std::env::args_os());
     let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     let variables = [

@@ -26,7 +26,7 @@ use keys::Key;
 use yaml::{Document, Setting, Value};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Origin {
+pub(super) struct Origin {
     pub path: String,
     /// The line of each flag that the file sets.
     lines: BTreeMap<&'static str, usize>,
@@ -34,7 +34,7 @@ pub struct Origin {
 
 impl Origin {
     /// Adds to an error the file's line that sets the first flag named in the message.
-    pub fn explain(&self, mut error: ConfigError) -> ConfigError {
+    pub(super) fn explain(&self, mut error: ConfigError) -> ConfigError {
         let named = |flag: &str| {
             let (_, rest) = error.message.split_once(&format!("--{flag}"))?;
             let goes_on = |next: char| next.is_ascii_alphanumeric() || next == '-';

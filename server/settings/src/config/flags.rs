@@ -6,10 +6,11 @@ mod documented;
 mod names;
 pub(super) mod removed;
 
-pub use names::{find, nearest, nearest_flag, of_variable, set_by, variable};
+pub use names::nearest;
+pub(crate) use names::{find, nearest_flag, of_variable, set_by, variable};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub(super) enum Kind {
     Text,
     /// A boolean, as in Go: an explicit value must follow `=`.
     Switch,
@@ -27,7 +28,7 @@ pub enum Kind {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Support {
+pub(super) enum Support {
     Served,
     /// The flag is accepted, but has no effect. If it is set, a warning gives the reason (`help`).
     Accepted,
@@ -36,7 +37,7 @@ pub enum Support {
 }
 
 #[derive(Debug)]
-pub struct Flag {
+pub(super) struct Flag {
     /// The name without dashes.
     pub name: &'static str,
     pub kind: Kind,
@@ -48,7 +49,7 @@ pub struct Flag {
 
 impl Flag {
     /// Whether etcd lacks the flag. The help of each such flag says so.
-    pub fn is_own(&self) -> bool {
+    pub(super) fn is_own(&self) -> bool {
         self.help.contains("Holdfast's own")
     }
 }
@@ -72,7 +73,7 @@ use Kind::{Count, Duration, Signed, Stage, State, Switch, Text, Urls};
 use Support::{Accepted, Served};
 
 /// All flags, in the order in which `--help` lists those that are served.
-pub const FLAGS: &[Flag] = &[
+pub(super) const FLAGS: &[Flag] = &[
     flag("name", Text, Served, "default", "Human-readable name of this member."),
     flag("data-dir", Text, Served, "", "Directory of the data; ${name}.etcd when empty."),
     flag("wal-dir", Text, Served, "", "Directory of the log alone; below --data-dir when empty."),
@@ -762,11 +763,11 @@ pub const FLAGS: &[Flag] = &[
 ];
 
 /// The values of `--v2-deprecation`.
-pub const STAGES: [&str; 4] =
+pub(crate) const STAGES: [&str; 4] =
     ["write-only", "write-only-skip-check", "write-only-drop-data", "gone"];
 
 /// etcd's warnings about flags that it will remove.
-pub const DEPRECATED: [(&str, &str); 2] = [
+pub(crate) const DEPRECATED: [(&str, &str); 2] = [
     ("max-snapshots", "--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8."),
     (
         "v2-deprecation",
@@ -777,10 +778,11 @@ pub const DEPRECATED: [(&str, &str); 2] = [
 
 /// Flags that are refused when their value is empty, as in etcd. Every other text may be empty.
 /// etcd also refuses empty `--cipher-suites` and `--cors`, which mean their defaults here.
-pub const NEVER_EMPTY: [&str; 3] = ["discovery-endpoints", "discovery-fallback", "v2-deprecation"];
+pub(crate) const NEVER_EMPTY: [&str; 3] =
+    ["discovery-endpoints", "discovery-fallback", "v2-deprecation"];
 
 /// Durations for which 0 means the default, as in etcd.
-pub const ZERO_IS_DEFAULT: [&str; 4] = [
+pub(crate) const ZERO_IS_DEFAULT: [&str; 4] = [
     "compaction-sleep-interval",
     "raft-read-timeout",
     "raft-write-timeout",

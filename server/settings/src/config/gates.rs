@@ -83,7 +83,7 @@ impl FeatureGates {
     }
 
     /// Switches a feature gate on, for an old flag that it has replaced.
-    pub fn switch_on(&mut self, name: &str) {
+    pub(crate) fn switch_on(&mut self, name: &str) {
         if let Some(at) = GATES.iter().position(|gate| gate.name == name) {
             self.0[at] = true;
         }

@@ -12,7 +12,7 @@ use std::net::IpAddr;
 ///
 /// # Errors
 /// There is no default route, or its interface has no address.
-pub fn own() -> Result<IpAddr, String> {
+pub(super) fn own() -> Result<IpAddr, String> {
     let interfaces = if_addrs::get_if_addrs();
     let interfaces = interfaces.map_err(|error| format!("listing the interfaces: {error}"))?;
     let address = |name: &str, four: bool| {

@@ -15,7 +15,7 @@ use super::scan::{Values, asks_for_nothing};
 use super::{ConfigError, flags, value};
 
 /// A setting that the operator has written, and that does not count.
-pub struct Lost {
+pub(super) struct Lost {
     /// Its place and its name, for the message.
     pub place: String,
     /// The name of a flag, or a key with dots.
@@ -24,7 +24,7 @@ pub struct Lost {
 }
 
 /// Checks that `values` has each protection that one of `lost` asks for.
-pub fn check(values: &Values, lost: &[Lost]) -> Result<(), ConfigError> {
+pub(super) fn check(values: &Values, lost: &[Lost]) -> Result<(), ConfigError> {
     for Lost { place, name, value } in lost {
         let Some(protection) = meant(name) else { continue };
         let flag = flags::find(protection);

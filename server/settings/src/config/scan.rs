@@ -17,7 +17,7 @@ use super::sections::cluster;
 use super::url::{self, MemberUrl};
 use super::{ConfigError, Machine, size, value};
 
-pub enum Scanned {
+pub(super) enum Scanned {
     Help,
     Version,
     /// Anything else: start a member with these values.
@@ -26,7 +26,7 @@ pub enum Scanned {
 
 /// The value of each flag that was given. Each value is well-formed for its type.
 #[derive(Default)]
-pub struct Values {
+pub(super) struct Values {
     pub(super) given: BTreeMap<&'static str, String>,
     /// The values that a file gives as lists. Their items may contain commas.
     pub(super) lists: BTreeMap<&'static str, Vec<String>>,
@@ -42,7 +42,7 @@ pub struct Values {
 }
 
 /// Reads the arguments and then the variables, or instead the file that they name.
-pub fn scan(
+pub(super) fn scan(
     args: &[String],
     env: &[(String, String)],
     machine: &Machine<'_>,
@@ -369,57 +369,57 @@ impl Values {
     }
 
     /// Whether a flag or its variable was given.
-    pub fn is_given(&self, name: &str) -> bool {
+    pub(super) fn is_given(&self, name: &str) -> bool {
         self.given.contains_key(name) || self.lists.contains_key(name)
     }
 
     /// The value given, or the default. A flag that takes a list is read with [`Values::list`].
-    pub fn text(&self, name: &str) -> &str {
+    pub(super) fn text(&self, name: &str) -> &str {
         self.given.get(name).map_or_else(|| default(name), String::as_str)
     }
 
     /// Whether a flag has its default value, given or not.
-    pub fn is_default(&self, name: &str) -> bool {
+    pub(super) fn is_default(&self, name: &str) -> bool {
         self.list(name) == value::list(default(name))
     }
 
-    pub fn switch(&self, name: &str) -> bool {
+    pub(super) fn switch(&self, name: &str) -> bool {
         value::switch(self.text(name)).expect(CHECKED)
     }
 
-    pub fn count(&self, name: &str) -> u64 {
+    pub(super) fn count(&self, name: &str) -> u64 {
         value::count(self.text(name)).expect(CHECKED)
     }
 
     /// A number; 0 means the default, as in etcd.
-    pub fn count_above_zero(&self, name: &str) -> u64 {
+    pub(crate) fn count_above_zero(&self, name: &str) -> u64 {
         match self.count(name) {
             0 => value::count(default(name)).expect(CHECKED),
             given => given,
         }
     }
 
-    pub fn size(&self, name: &str) -> usize {
+    pub(super) fn size(&self, name: &str) -> usize {
         usize::try_from(self.count(name)).unwrap_or(usize::MAX)
     }
 
-    pub fn signed(&self, name: &str) -> i64 {
+    pub(super) fn signed(&self, name: &str) -> i64 {
         value::signed(self.text(name)).expect(CHECKED)
     }
 
-    pub fn duration_ns(&self, name: &str) -> i64 {
+    pub(crate) fn duration_ns(&self, name: &str) -> i64 {
         value::duration_ns(self.text(name)).expect(CHECKED)
     }
 
     /// The items of a file's list, or of a text with commas.
-    pub fn list(&self, name: &str) -> Vec<&str> {
+    pub(super) fn list(&self, name: &str) -> Vec<&str> {
         match self.lists.get(name) {
             Some(items) => items.iter().map(String::as_str).collect(),
             None => value::list(self.text(name)),
         }
     }
 
-    pub fn urls(&self, name: &str) -> Vec<MemberUrl> {
+    pub(super) fn urls(&self, name: &str) -> Vec<MemberUrl> {
         url::list(&self.list(name)).expect(CHECKED)
     }
 }

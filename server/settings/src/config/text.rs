@@ -9,7 +9,7 @@ use holdfast_net::wire::SERVER_VERSION;
 use super::flags::{FLAGS, Support};
 
 /// The commit of this build, if the variable `HOLDFAST_GIT_SHA` was set when it was built.
-pub const GIT_SHA: &str = match option_env!("HOLDFAST_GIT_SHA") {
+pub(crate) const GIT_SHA: &str = match option_env!("HOLDFAST_GIT_SHA") {
     Some(sha) => sha,
     None => "not recorded",
 };
@@ -34,7 +34,7 @@ pub fn version_of_commit(commit: &str) -> String {
     )
 }
 
-pub fn help() -> String {
+pub(super) fn help() -> String {
     let mut text = String::from(HEAD);
     let served = FLAGS.iter().filter(|flag| flag.standing == Support::Served);
     for (title, _) in groups::GROUPS {

@@ -85,7 +85,7 @@ impl MemberUrl {
     }
 
     /// Whether the member may listen here: the host is an IP address, `localhost` or a socket path.
-    pub fn is_bindable(&self) -> bool {
+    pub(crate) fn is_bindable(&self) -> bool {
         self.is_unix() || self.host() == "localhost" || self.host().parse::<IpAddr>().is_ok()
     }
 
@@ -97,7 +97,7 @@ impl MemberUrl {
     }
 
     /// Whether both URLs lead to the same address. Host names are compared as text.
-    pub fn is_same_place(&self, other: &MemberUrl) -> bool {
+    pub(crate) fn is_same_place(&self, other: &MemberUrl) -> bool {
         fn place(url: &MemberUrl) -> (bool, &str) {
             let host = if url.host() == "localhost" { "127.0.0.1" } else { url.host() };
             (url.is_unix(), host)
@@ -136,7 +136,7 @@ impl fmt::Display for MemberUrl {
 }
 
 /// A list of URLs, sorted, without duplicates.
-pub fn list(items: &[&str]) -> Result<Vec<MemberUrl>, String> {
+pub(super) fn list(items: &[&str]) -> Result<Vec<MemberUrl>, String> {
     let mut urls = items.iter().copied().map(MemberUrl::parse).collect::<Result<Vec<_>, _>>()?;
     urls.sort();
     urls.dedup();

@@ -6,21 +6,24 @@
 use super::size;
 use crate::go_notation::{self, BadNumber};
 
-pub fn switch(text: &str) -> Result<bool, String> {
+pub(super) fn switch(text: &str) -> Result<bool, String> {
     go_notation::parse_bool(text).map_err(|_| MALFORMED.into())
 }
 
 /// A number that is not negative, with Go's prefixes and underscores.
-pub fn count(text: &str) -> Result<u64, String> {
+pub(super) fn count(text: &str) -> Result<u64, String> {
     go_notation::unsigned(text, 0).map_err(reason)
 }
 
-pub fn signed(text: &str) -> Result<i64, String> {
+pub(super) fn signed(text: &str) -> Result<i64, String> {
     go_notation::signed(text, 0).map_err(reason)
 }
 
 /// Checks a number of bytes, which may have a unit. `parse` reads the plain number.
-pub fn check_size<T>(text: &str, parse: fn(&str) -> Result<T, String>) -> Result<(), String> {
+pub(super) fn check_size<T>(
+    text: &str,
+    parse: fn(&str) -> Result<T, String>,
+) -> Result<(), String> {
     match parse(&size::expanded(text)) {
         Err(why) if why == MALFORMED => Err(format!("{why}: use {}", size::WANTED)),
         result => result.map(drop),
@@ -28,12 +31,12 @@ pub fn check_size<T>(text: &str, parse: fn(&str) -> Result<T, String>) -> Result
 }
 
 /// A duration in nanoseconds: `300ms`, `1.5h`, `-2m3s`, `0`.
-pub fn duration_ns(text: &str) -> Result<i64, String> {
+pub(crate) fn duration_ns(text: &str) -> Result<i64, String> {
     go_notation::parse_duration_ns(text).map_err(|_| MALFORMED.into())
 }
 
 /// Splits a text at commas, and trims the items. An empty text has no items.
-pub fn list(text: &str) -> Vec<&str> {
+pub(super) fn list(text: &str) -> Vec<&str> {
     if text.is_empty() { Vec::new() } else { text.split(',').map(str::trim).collect() }
 }
 

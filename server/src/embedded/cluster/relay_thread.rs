@@ -50,7 +50,7 @@ pub(super) struct RelayHandle {
 }
 
 impl RelayThread {
-    pub fn start() -> Result<RelayThread, Fault> {
+    pub(super) fn start() -> Result<RelayThread, Fault> {
         let (stop, (report, reported)) = (Arc::new(Notify::new()), std::sync::mpsc::channel());
         let stopped = stop.clone();
         let run = move || match supervisor::event_loop() {
@@ -79,7 +79,7 @@ impl Drop for RelayThread {
 
 impl RelayHandle {
     /// The client's end of a connection that leads through the relay to the member with this index.
-    pub fn connect(&self, index: usize, member: DuplexStream) -> DuplexStream {
+    pub(super) fn connect(&self, index: usize, member: DuplexStream) -> DuplexStream {
         let path = Path { member: Some(index), probes_after: Some(PROBES_IN_MEMORY) };
         let ((outer, inner), relay) = (duplex(PIPE_BYTES), self.relay.clone());
         if let Some(event_loop) = self.event_loop.upgrade() {
@@ -89,7 +89,7 @@ impl RelayHandle {
     }
 
     /// Accepts connections for a member until the member ends. The connections wait until it is ready.
-    pub fn listen(
+    pub(super) fn listen(
         &self,
         address: SocketAddr,
         index: usize,

@@ -33,7 +33,7 @@ pub(super) struct Compactions(Revision);
 
 impl Compactions {
     /// Compares the hashes of the second-to-last compaction, which etcd has in memory (law 3).
-    pub async fn compare(&mut self, pair: &Pair<'_>) -> Result<(), Cause> {
+    pub(super) async fn compare(&mut self, pair: &Pair<'_>) -> Result<(), Cause> {
         let state = pair.state_behind_etcd().await?;
         let earlier = std::mem::replace(&mut self.0, state.mark().compacted);
         if earlier >= self.0 || !has_key_since(&state, earlier) {

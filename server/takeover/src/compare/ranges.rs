@@ -40,7 +40,7 @@ const ZERO: Bytes = Bytes::from_static(b"\0");
 pub(super) struct Pass(Option<(Revision, Bytes, usize)>);
 
 impl Pass {
-    pub async fn go_on(&mut self, pair: &Pair<'_>, source: &Source) -> Result<(), Cause> {
+    pub(super) async fn go_on(&mut self, pair: &Pair<'_>, source: &Source) -> Result<(), Cause> {
         let is_first = pair.takeover.report(|report| report.equal_hashes == 0);
         let end = Instant::now() + if is_first { FIRST_WORK } else { WORK };
         loop {

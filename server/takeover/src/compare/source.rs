@@ -39,7 +39,7 @@ pub(super) struct Source {
 }
 
 impl Sources {
-    pub fn take(&mut self, pair: &Pair<'_>) -> Result<Source, Cause> {
+    pub(super) fn take(&mut self, pair: &Pair<'_>) -> Result<Source, Cause> {
         self.0.retain(|id, _| pair.takeover.etcd(*id).is_some());
         let (made, kept) = self.0.entry(pair.etcd.id).or_default();
         if let Some(source) = kept.take() {
@@ -54,14 +54,14 @@ impl Sources {
     }
 
     /// Keeps a working client for the next round.
-    pub fn keep(&mut self, pair: &Pair<'_>, source: Source) {
+    pub(super) fn keep(&mut self, pair: &Pair<'_>, source: Source) {
         self.0.entry(pair.etcd.id).or_default().1 = Some(source);
     }
 }
 
 impl Source {
     /// Makes a call. An error includes advice for the operator.
-    pub async fn ask<Q: Message, A: Message + Default>(
+    pub(super) async fn ask<Q: Message, A: Message + Default>(
         &self,
         method: &Rpc<Q, A>,
         request: Q,

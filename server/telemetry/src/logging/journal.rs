@@ -11,7 +11,7 @@ use std::io::{self, Write};
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 
-pub struct Journal {
+pub(super) struct Journal {
     socket: UnixDatagram,
     identifier: String,
 }
@@ -21,7 +21,7 @@ impl Journal {
     ///
     /// # Errors
     /// This machine has no journal.
-    pub fn open() -> Result<Journal, String> {
+    pub(super) fn open() -> Result<Journal, String> {
         Journal::at(Path::new(PLACE)).map_err(|error| {
             format!("--log-outputs: there is no systemd/journal at {PLACE}: {error}: use stderr")
         })

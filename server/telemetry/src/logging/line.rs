@@ -20,7 +20,7 @@ use tracing::field::{Field, Visit};
 use tracing::{Event, Level};
 
 /// The line of an event, with its line feed.
-pub fn of(event: &Event<'_>, format: Format, at: SystemTime) -> Vec<u8> {
+pub(super) fn of(event: &Event<'_>, format: Format, at: SystemTime) -> Vec<u8> {
     let mut fields = Fields::default();
     event.record(&mut fields);
     let metadata = event.metadata();
@@ -36,7 +36,7 @@ pub fn of(event: &Event<'_>, format: Format, at: SystemTime) -> Vec<u8> {
     compose(format, [level, &timestamp(at), &caller, message], &fields.json)
 }
 
-pub fn of_dropped(count: u64, format: Format, at: SystemTime) -> Vec<u8> {
+pub(crate) fn of_dropped(count: u64, format: Format, at: SystemTime) -> Vec<u8> {
     let caller = caller(file!(), line!());
     let message = "log lines were dropped: the log's output is too slow";
     compose(format, ["warn", &timestamp(at), &caller, message], &format!(",\"count\":{count}"))
@@ -44,7 +44,7 @@ pub fn of_dropped(count: u64, format: Format, at: SystemTime) -> Vec<u8> {
 
 /// Formats a log line whose fields are all strings.
 #[track_caller]
-pub fn of_texts(
+pub(crate) fn of_texts(
     format: Format,
     level: &str,
     message: &str,

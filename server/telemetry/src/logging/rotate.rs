@@ -23,7 +23,7 @@ use holdfast_member::telemetry::notation::timestamp;
 use holdfast_settings::log_options::Rotation;
 use holdfast_storage::disk::rename_file;
 
-pub struct RotatedFile {
+pub(super) struct RotatedFile {
     path: PathBuf,
     rotation: Rotation,
     file: File,
@@ -33,7 +33,7 @@ pub struct RotatedFile {
 
 impl RotatedFile {
     /// Opens the file, to append to it. As in etcd, its folder is made if it is missing.
-    pub fn open(path: &Path, rotation: Rotation) -> io::Result<RotatedFile> {
+    pub(super) fn open(path: &Path, rotation: Rotation) -> io::Result<RotatedFile> {
         path.parent().map_or(Ok(()), fs::create_dir_all)?;
         let file = append(path)?;
         let bytes = file.metadata()?.len();

@@ -22,11 +22,11 @@ const MARKS_MAX: usize = 900;
 
 /// The times at which revisions were published.
 #[derive(Debug, Default)]
-pub struct Ages(RefCell<VecDeque<(Instant, Revision)>>);
+pub(crate) struct Ages(RefCell<VecDeque<(Instant, Revision)>>);
 
 impl Ages {
     /// Records the newest revision. Only the last one of each second is kept.
-    pub fn note(&self, now: Instant, revision: Revision) {
+    pub(crate) fn note(&self, now: Instant, revision: Revision) {
         let mut marks = self.0.borrow_mut();
         if marks.back().is_some_and(|(_, newest)| *newest == revision) {
             return;
@@ -44,7 +44,7 @@ impl Ages {
     }
 
     /// A lower bound of the time since a revision was published.
-    pub fn of(&self, now: Instant, revision: Revision) -> Duration {
+    pub(crate) fn of(&self, now: Instant, revision: Revision) -> Duration {
         let marks = self.0.borrow();
         let after = marks.partition_point(|(_, newest)| *newest < revision);
         marks.get(after).map_or(Duration::ZERO, |(at, _)| now.since(*at))

@@ -42,7 +42,11 @@ const CODE_NAMES: [&str; CODES] = [
 type Pick = fn(&MethodTally) -> &Count;
 
 /// Appends the series. With `extensive`, this includes the duration of calls by method.
-pub fn render(exposition: &mut Exposition<'_>, all: &[Arc<CallStatistics>], extensive: bool) {
+pub(super) fn render(
+    exposition: &mut Exposition<'_>,
+    all: &[Arc<CallStatistics>],
+    extensive: bool,
+) {
     render_middleware(exposition, all);
     if extensive {
         let mut family = exposition

@@ -94,7 +94,7 @@ const SNAPSHOTS: [SnapshotRow; 4] = [
     ),
 ];
 
-pub fn render(exposition: &mut Exposition<'_>, own: MemberId, peers: &Peers) {
+pub(super) fn render(exposition: &mut Exposition<'_>, own: MemberId, peers: &Peers) {
     let (mut any, mut arriving) = (false, false);
     peers.tallies(&mut |_, peer, _| {
         any = true;

@@ -53,7 +53,7 @@ struct Batch {
 }
 
 #[derive(Debug)]
-pub struct Phases {
+pub(crate) struct Phases {
     /// Since when a command has been waiting to get into a log entry.
     waiting: Cell<Option<Instant>>,
     last: Cell<Index>,
@@ -78,7 +78,7 @@ impl Default for Phases {
 
 impl Phases {
     /// Updates the measurements at the end of a turn.
-    pub fn turned(&self, status: &Status, turn: &TurnTimes) {
+    pub(crate) fn turned(&self, status: &Status, turn: &TurnTimes) {
         if turn.asked && self.waiting.get().is_none() {
             self.waiting.set(Some(turn.began));
         }
@@ -124,7 +124,7 @@ impl Phases {
 
     /// When each phase of a write ended. The write is matched to a kept batch that was written
     /// after `asked` and completed at about `replied`.
-    pub fn ends_of_write(
+    pub(crate) fn ends_of_write(
         &self,
         asked: Instant,
         replied: Instant,
@@ -165,7 +165,7 @@ impl Phases {
         self.slow[slowest].add(1);
     }
 
-    pub fn render(&self, exposition: &mut Exposition<'_>) {
+    pub(crate) fn render(&self, exposition: &mut Exposition<'_>) {
         let help = "Where the entries of the log spend their time, by phase.";
         let mut family = exposition.histogram("holdfast_write_phase_seconds", help);
         for (name, took) in NAMES.iter().zip(&self.took) {

@@ -75,7 +75,7 @@ pub fn largest(view: &impl View) -> Vec<Part> {
 
 type Number = fn(&Part) -> u64;
 
-pub fn render(exposition: &mut Exposition<'_>, parts: &[Part]) {
+pub(super) fn render(exposition: &mut Exposition<'_>, parts: &[Part]) {
     let numbers: [(&'static str, &str, Number); 2] = [
         ("holdfast_prefix_keys", "Keys of the largest parts of the store.", |part| part.keys),
         ("holdfast_prefix_bytes", "Bytes of their keys and values, estimated.", |part| part.bytes),

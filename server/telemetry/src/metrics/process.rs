@@ -7,7 +7,7 @@ use std::fs;
 use holdfast_member::telemetry::series::Exposition;
 
 /// Appends the series that can be read now.
-pub fn render(exposition: &mut Exposition<'_>) {
+pub(super) fn render(exposition: &mut Exposition<'_>) {
     if let Some(stat) = fs::read_to_string("/proc/self/stat").ok().as_deref().and_then(Stat::parse)
     {
         exposition
@@ -36,7 +36,7 @@ pub fn render(exposition: &mut Exposition<'_>) {
 }
 
 /// Appends the CPU time of the calling thread, which must be the driver's.
-pub fn render_driver(exposition: &mut Exposition<'_>) {
+pub(crate) fn render_driver(exposition: &mut Exposition<'_>) {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
     exposition
         .counter("holdfast_driver_cpu_seconds_total", "CPU time of the thread that runs consensus.")

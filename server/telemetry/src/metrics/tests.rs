@@ -96,12 +96,12 @@ fn turns_of_the_driver_update_the_metrics() {
         leader_is(Some(2), 2),
         leader_is(Some(1), 3),
         Fact::ProposalsFailed { commands: 4 },
+        Fact::ProposalsFailed { commands: 1 },
         Fact::LeaseExpired { id: LeaseId(1) },
         Fact::LeaseRenewed { id: LeaseId(1), ttl: 5 },
         Fact::LeaseRenewed { id: LeaseId(1), ttl: 5 },
     ];
     metrics.observe(&status, &facts);
-    metrics.proposal_failed();
     let expected = [
         ("etcd_server_has_leader", 1.0),
         ("etcd_server_is_leader", 1.0),

@@ -12,7 +12,7 @@ use holdfast_tls::Tallies;
 type Count = fn(&Tallies) -> u64;
 
 /// Appends the series of each kind of connection that uses TLS.
-pub fn render(exposition: &mut Exposition<'_>, all: &[(&'static str, Arc<Tallies>)]) {
+pub(super) fn render(exposition: &mut Exposition<'_>, all: &[(&'static str, Arc<Tallies>)]) {
     if all.is_empty() {
         return;
     }

@@ -25,7 +25,7 @@ use holdfast_member::telemetry::slow_log::SlowOptions;
 
 /// The counters and histograms that each turn of the driver updates.
 #[derive(Debug)]
-pub struct Work {
+pub(super) struct Work {
     puts: Counter,
     deletes: Counter,
     put_bytes: Counter,
@@ -72,11 +72,11 @@ impl Default for Work {
 
 impl Work {
     /// Sets the threshold for slow commits.
-    pub fn with_slow(self, slow: Duration) -> Work {
+    pub(crate) fn with_slow(self, slow: Duration) -> Work {
         Work { slow, ..self }
     }
 
-    pub fn applied(&self, events: &[Event]) {
+    pub(super) fn applied(&self, events: &[Event]) {
         for event in events {
             match event.delete {
                 true => self.deletes.add(1),
@@ -90,7 +90,7 @@ impl Work {
 
     /// Counts an event that the core has reported in a turn. Call it before [`Work::measure`] for
     /// that turn.
-    pub fn count_fact(&self, role: Role, fact: &Fact) {
+    pub(crate) fn count_fact(&self, role: Role, fact: &Fact) {
         match fact {
             Fact::Compacted { revision, before } => {
                 self.compacted.add(u64::try_from(revision.0 - before.0.max(0)).unwrap_or(0));
@@ -118,7 +118,7 @@ impl Work {
 
     /// Records the end of a turn. `heartbeat` is the heartbeat interval if a peer is connected. A leader
     /// is late if its last turn began more than two intervals before this one. Returns how late it is.
-    pub fn measure(
+    pub(super) fn measure(
         &self,
         status: &Status,
         turn: &TurnTimes,
@@ -145,7 +145,7 @@ impl Work {
         late
     }
 
-    pub fn render(&self, exposition: &mut Exposition<'_>) {
+    pub(super) fn render(&self, exposition: &mut Exposition<'_>) {
         let counters: [(&'static str, &str, &Counter); 6] = [
             ("etcd_mvcc_put_total", "Puts applied by this member.", &self.puts),
             ("etcd_mvcc_delete_total", "Keys deleted by this member.", &self.deletes),

@@ -52,7 +52,13 @@ type Row<'a> = (&'a Option<Client>, &'a Subject);
 
 impl Reporter {
     /// Takes the loads of all edges in a period that ends now.
-    pub fn add(&mut self, loads: Vec<EdgeLoad>, now: Instant, length: Duration, metrics: &Metrics) {
+    pub(super) fn add(
+        &mut self,
+        loads: Vec<EdgeLoad>,
+        now: Instant,
+        length: Duration,
+        metrics: &Metrics,
+    ) {
         let (mut tables, mut slow, mut delays) = (Vec::new(), Vec::new(), Delays::default());
         self.lagging.clear();
         for load in loads {
@@ -76,7 +82,7 @@ impl Reporter {
         self.json.take();
     }
 
-    pub fn json(&self, view: &dyn View) -> Bytes {
+    pub(super) fn json(&self, view: &dyn View) -> Bytes {
         self.json.get_or_init(|| self.report(view).to_string().into()).clone()
     }
 

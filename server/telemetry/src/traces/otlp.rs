@@ -11,7 +11,7 @@ use holdfast_net::call::Code;
 use holdfast_net::wire::SERVER_VERSION;
 use prost::Message;
 
-pub const EXPORT: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
+pub(crate) const EXPORT: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
 
 #[derive(Clone, PartialEq, Message)]
 pub struct ExportRequest {

@@ -243,7 +243,7 @@ async fn edges_without_clients_keep_no_reclaimed_files() {
 }
 
 /// Renews a lease once. Returns its TTL. The stream stays open until the sender is dropped.
-pub async fn keep_alive(
+pub(crate) async fn keep_alive(
     channel: &Channel,
     id: i64,
 ) -> (mpsc::Sender<pb::LeaseKeepAliveRequest>, i64) {

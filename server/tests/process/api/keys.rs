@@ -18,7 +18,7 @@ fn compact(revision: i64, physical: bool) -> pb::CompactionRequest {
     pb::CompactionRequest { revision, physical }
 }
 
-pub fn all<T>(request: T) -> pb::TxnRequest
+pub(crate) fn all<T>(request: T) -> pb::TxnRequest
 where
     T: IntoIterator<Item = Request>,
 {

@@ -16,7 +16,7 @@ use crate::rig::{Server, delete, get, put, range, refused};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
-pub struct Watching {
+pub(crate) struct Watching {
     requests: mpsc::Sender<pb::WatchRequest>,
     pub responses: Streaming<pb::WatchResponse>,
 }
@@ -24,7 +24,7 @@ pub struct Watching {
 impl Watching {
     /// Opens a stream with its first watcher. As in etcd, the response begins with the first
     /// message, so a client that waits for the response must have asked for something.
-    pub async fn open(
+    pub(crate) async fn open(
         channel: Channel,
         request: pb::WatchCreateRequest,
     ) -> (Watching, pb::WatchResponse) {
@@ -32,7 +32,7 @@ impl Watching {
     }
 
     /// Like `open`, but `call` adds metadata to the request.
-    pub async fn open_as(
+    pub(crate) async fn open_as(
         channel: Channel,
         request: pb::WatchCreateRequest,
         call: fn(ReceiverStream<pb::WatchRequest>) -> Request<ReceiverStream<pb::WatchRequest>>,
@@ -48,7 +48,7 @@ impl Watching {
         (watching, created)
     }
 
-    pub async fn ask(&self, request: RequestUnion) {
+    pub(crate) async fn ask(&self, request: RequestUnion) {
         let request = pb::WatchRequest { request_union: Some(request) };
         self.requests.send(request).await.expect("the stream is open");
     }
@@ -66,7 +66,7 @@ impl Watching {
     }
 
     /// The next events, as revision, kind, key, value and previous value.
-    pub async fn events(&mut self, count: usize) -> Vec<String> {
+    pub(crate) async fn events(&mut self, count: usize) -> Vec<String> {
         let mut events = Vec::new();
         while events.len() < count {
             let response = self.next().await;
@@ -85,7 +85,7 @@ impl Watching {
     }
 }
 
-pub fn watch(key: &str, start_revision: i64) -> pb::WatchCreateRequest {
+pub(crate) fn watch(key: &str, start_revision: i64) -> pb::WatchCreateRequest {
     pb::WatchCreateRequest { key: key.to_owned().into(), start_revision, ..Default::default() }
 }
 

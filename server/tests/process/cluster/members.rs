@@ -321,7 +321,7 @@ async fn members_with_equal_data_pass_their_hash_checks() {
     }
 }
 
-pub fn requiring<T>(message: T) -> Request<T> {
+pub(crate) fn requiring<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.metadata_mut().insert("hasleader", "true".parse().expect("it is text"));
     request

@@ -14,7 +14,7 @@ use crate::rig::{Server, get, http_get, put};
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Sends a request that must succeed. Returns the JSON of the answer.
-pub fn ask(port: u16, path: &str, body: &Value) -> Value {
+pub(super) fn ask(port: u16, path: &str, body: &Value) -> Value {
     let response = post(port, path, &body.to_string());
     let (status, answer) = (response.status, response.json());
     assert_eq!(status, 200, "{path} {body}: {answer}");
@@ -185,7 +185,7 @@ async fn an_open_watch_holds_no_memory_for_its_request() {
     let _watches = [(); 4].map(|()| watch(port, &key));
 }
 
-pub async fn until_watches(port: u16, count: usize) {
+pub(super) async fn until_watches(port: u16, count: usize) {
     let wanted = format!("\netcd_debugging_mvcc_watch_stream_total {count}\n");
     let start = Instant::now();
     while !http_get(port, "/metrics").contains(&wanted) {

@@ -10,7 +10,7 @@ use serde_json::Value;
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A response whose headers were read. The body is read later, for a stream line by line.
-pub struct Response {
+pub(crate) struct Response {
     pub status: u16,
     pub head: String,
     body: BufReader<TcpStream>,
@@ -18,36 +18,36 @@ pub struct Response {
 
 impl Response {
     /// The value of a header field, whose name is given in lower case.
-    pub fn field(&self, name: &str) -> Option<&str> {
+    pub(crate) fn field(&self, name: &str) -> Option<&str> {
         self.head.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
     }
 
     /// The whole body, whose length is in the headers.
-    pub fn text(mut self) -> String {
+    pub(crate) fn text(mut self) -> String {
         let length = self.field("content-length").expect("the body is whole").parse();
         let mut body = vec![0; length.expect("a number")];
         self.body.read_exact(&mut body).expect("the body comes");
         String::from_utf8(body).expect("the body is text")
     }
 
-    pub fn chunked_json(mut self) -> Value {
+    pub(crate) fn chunked_json(mut self) -> Value {
         let chunks = std::iter::repeat_with(|| self.chunk()).take_while(|chunk| !chunk.is_empty());
         serde_json::from_str(&chunks.collect::<String>()).expect("the chunks together are JSON")
     }
 
-    pub fn json(self) -> Value {
+    pub(crate) fn json(self) -> Value {
         let text = self.text();
         serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}"))
     }
 
     /// The first JSON value of a body without chunks, which may be a stream.
-    pub fn first_value(self) -> Value {
+    pub(crate) fn first_value(self) -> Value {
         let mut values = serde_json::Deserializer::from_reader(self.body).into_iter();
         values.next().expect("the body has a value").expect("it is JSON")
     }
 
     /// The next line of a stream; `None` at its end.
-    pub fn line(&mut self) -> Option<Value> {
+    pub(crate) fn line(&mut self) -> Option<Value> {
         let line = self.chunk();
         assert!(line.is_empty() || line.ends_with('\n'), "{line:?} is a line");
         (!line.is_empty()).then(|| serde_json::from_str(&line).expect("a line is JSON"))
@@ -64,21 +64,21 @@ impl Response {
         String::from_utf8(chunk).expect("it is text")
     }
 
-    pub fn stream(&mut self) -> &mut TcpStream {
+    pub(crate) fn stream(&mut self) -> &mut TcpStream {
         self.body.get_mut()
     }
 }
 
 /// Sends a request, which must contain the empty line after the headers, and reads the response's
 /// headers.
-pub fn send(port: u16, request: &[u8]) -> Response {
+pub(crate) fn send(port: u16, request: &[u8]) -> Response {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("it listens");
     stream.set_read_timeout(Some(PATIENCE)).expect("a timeout above 0");
     stream.write_all(request).expect("it reads");
     read(stream)
 }
 
-pub fn read(stream: TcpStream) -> Response {
+pub(crate) fn read(stream: TcpStream) -> Response {
     let mut body = BufReader::new(stream);
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
@@ -89,7 +89,7 @@ pub fn read(stream: TcpStream) -> Response {
 }
 
 /// Sends a POST with additional header fields, each with its line end.
-pub fn post_with(port: u16, path: &str, fields: &str, body: &str) -> Response {
+pub(crate) fn post_with(port: u16, path: &str, fields: &str, body: &str) -> Response {
     let length = body.len();
     let head = format!(
         "POST {path} HTTP/1.1\r\nhost: localhost\r\n{fields}content-length: {length}\r\n\r\n"
@@ -97,6 +97,6 @@ pub fn post_with(port: u16, path: &str, fields: &str, body: &str) -> Response {
     send(port, &[head.as_bytes(), body.as_bytes()].concat())
 }
 
-pub fn post(port: u16, path: &str, body: &str) -> Response {
+pub(crate) fn post(port: u16, path: &str, body: &str) -> Response {
     post_with(port, path, "", body)
 }

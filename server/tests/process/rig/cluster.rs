@@ -10,16 +10,16 @@ use tonic::transport::Channel;
 
 use super::{binary, scratch};
 
-pub struct Cluster(harness::Cluster);
+pub(crate) struct Cluster(harness::Cluster);
 
 impl Cluster {
     /// A cluster whose members have two extra edge threads. No member runs yet.
-    pub fn prepare(name: &str, size: usize) -> Cluster {
+    pub(crate) fn prepare(name: &str, size: usize) -> Cluster {
         Cluster::with_flags(name, size, &["--edge-threads=2"])
     }
 
     /// A cluster whose members have only these further flags. No member runs yet.
-    pub fn with_flags(name: &str, size: usize, flags: &[&str]) -> Cluster {
+    pub(crate) fn with_flags(name: &str, size: usize, flags: &[&str]) -> Cluster {
         let cluster = harness::Cluster::in_folder(binary(), scratch(name), size);
         let mut cluster = cluster.expect("ports are free");
         cluster.layout.flags = flags.iter().map(ToString::to_string).collect();
@@ -27,24 +27,24 @@ impl Cluster {
         Cluster(cluster)
     }
 
-    pub fn start(&mut self, at: usize) {
+    pub(crate) fn start(&mut self, at: usize) {
         self.0.start(at).expect("the binary runs");
     }
 
-    pub fn start_as(&mut self, at: usize, command: &mut Command) {
+    pub(crate) fn start_as(&mut self, at: usize, command: &mut Command) {
         self.0.start_as(at, command).expect("the binary runs");
     }
 
-    pub fn start_missing(&mut self) {
+    pub(crate) fn start_missing(&mut self) {
         self.0.start_missing().expect("the binary runs");
     }
 
-    pub fn kill(&mut self, at: usize) {
+    pub(crate) fn kill(&mut self, at: usize) {
         self.0.kill(at).expect("it runs");
     }
 
     /// Waits until a member ends by itself, with this exit code. Returns its log.
-    pub fn ends(&mut self, at: usize, code: i32) -> String {
+    pub(crate) fn ends(&mut self, at: usize, code: i32) -> String {
         let status = self.blocking_wait_for_end(at).expect("it ends");
         let said = self.layout.last_lines(at, 1000);
         assert_eq!(status.code(), Some(code), "{said}");
@@ -53,12 +53,12 @@ impl Cluster {
     }
 
     /// Waits until a member's log contains `text`. Returns the whole log.
-    pub async fn says(&self, at: usize, text: &str) -> String {
+    pub(crate) async fn says(&self, at: usize, text: &str) -> String {
         self.wait_for_log(at, 0, text).await.expect("it is logged")
     }
 
     /// Waits until a member listens, and connects to it.
-    pub async fn channel(&self, at: usize) -> Channel {
+    pub(crate) async fn channel(&self, at: usize) -> Channel {
         self.connect(at).await.expect("it listens")
     }
 }

@@ -16,15 +16,15 @@ use domain::base::{Message, MessageBuilder, Name};
 use domain::rdata::Srv;
 
 /// Name, priority, weight, port, target.
-pub type Row = (String, u16, u16, u16, String);
+pub(crate) type Row = (String, u16, u16, u16, String);
 
 /// The name server. Its threads end with the process.
-pub struct NameServer {
+pub(crate) struct NameServer {
     pub address: SocketAddr,
 }
 
 impl NameServer {
-    pub fn start(rows: &[(&str, u16, u16, u16, &str)]) -> NameServer {
+    pub(crate) fn start(rows: &[(&str, u16, u16, u16, &str)]) -> NameServer {
         let own = rows.iter().map(|(name, priority, weight, port, target)| {
             (name.to_string(), *priority, *weight, *port, target.to_string())
         });

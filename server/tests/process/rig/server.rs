@@ -14,7 +14,7 @@ use tonic::transport::Channel;
 use super::{Cluster, START_MAX};
 use crate::proto::etcdserverpb::KvClient;
 
-pub struct Server {
+pub(crate) struct Server {
     pub cluster: Cluster,
     /// Occupies one edge thread, so that a test's first connection goes to another.
     occupant: Option<Channel>,
@@ -22,13 +22,13 @@ pub struct Server {
 
 impl Server {
     /// Starts a member, and waits until it answers.
-    pub async fn start(name: &str, flags: &[&str]) -> Server {
+    pub(crate) async fn start(name: &str, flags: &[&str]) -> Server {
         let mut server = Server::prepare(name, flags);
         server.restart().await;
         server
     }
 
-    pub fn prepare(name: &str, flags: &[&str]) -> Server {
+    pub(crate) fn prepare(name: &str, flags: &[&str]) -> Server {
         let mut cluster = Cluster::prepare(name, 1);
         cluster.layout.flags.extend(flags.iter().map(ToString::to_string));
         cluster.patience = START_MAX;
@@ -36,45 +36,45 @@ impl Server {
     }
 
     /// Starts the member, and does not wait for it.
-    pub fn launch(&mut self) {
+    pub(crate) fn launch(&mut self) {
         self.cluster.start(0);
     }
 
     /// Starts the member again, and waits until it answers.
-    pub async fn restart(&mut self) {
+    pub(crate) async fn restart(&mut self) {
         self.launch();
         self.answers().await;
     }
 
-    pub async fn answers(&mut self) {
+    pub(crate) async fn answers(&mut self) {
         self.occupant = self.wait_until_ready().await.expect("it answers").pop();
         assert!(self.occupant.is_some(), "it was not started");
     }
 
-    pub fn kill(&mut self) {
+    pub(crate) fn kill(&mut self) {
         self.cluster.kill(0);
     }
 
     /// Asks the member to stop, and does not wait.
-    pub fn terminate(&self) {
+    pub(crate) fn terminate(&self) {
         self.signal(0, Signal::TERM).expect("it runs");
     }
 
     /// Asks the member to stop, and waits for its end. Its clients must be able to run meanwhile,
     /// because it waits for them.
-    pub async fn stop(&mut self) {
+    pub(crate) async fn stop(&mut self) {
         self.occupant = None;
         self.terminate();
         self.wait_for_end(0).await.expect("it stops");
     }
 
-    pub fn assert_running(&mut self) {
+    pub(crate) fn assert_running(&mut self) {
         assert!(self.process(0).is_some(), "it was not started");
         self.check_alive().expect("it goes on");
     }
 
     /// Starts the member, which must refuse to start. Returns its log.
-    pub fn refuses(&mut self) -> String {
+    pub(crate) fn refuses(&mut self) -> String {
         drop(self.take(0));
         drop(std::fs::remove_file(self.layout.log(0)));
         self.launch();
@@ -82,24 +82,24 @@ impl Server {
     }
 
     /// The member's log so far.
-    pub fn said(&self) -> String {
+    pub(crate) fn said(&self) -> String {
         self.layout.last_lines(0, 10_000)
     }
 
     /// Waits until the log contains `text`, which may come later than the first answers. Returns
     /// the whole log.
-    pub async fn says(&self, text: &str) -> String {
+    pub(crate) async fn says(&self, text: &str) -> String {
         self.cluster.says(0, text).await
     }
 
     /// Waits for a log line that contains `text`, and returns it.
-    pub async fn line(&self, text: &str) -> String {
+    pub(crate) async fn line(&self, text: &str) -> String {
         let said = self.says(text).await;
         said.lines().find(|line| line.contains(text)).unwrap_or_default().to_owned()
     }
 
     /// The paths of the log's segments, in the order of their names.
-    pub fn segments(&self) -> Vec<PathBuf> {
+    pub(crate) fn segments(&self) -> Vec<PathBuf> {
         let folder = self.layout.member_dir(0).join("wal");
         let files = std::fs::read_dir(folder).expect("a member has a log");
         let mut files: Vec<PathBuf> = files.map(|file| file.expect("is read").path()).collect();
@@ -108,11 +108,11 @@ impl Server {
         files
     }
 
-    pub async fn channel(&self) -> Channel {
+    pub(crate) async fn channel(&self) -> Channel {
         client::channel(&self.layout.client_url(0)).await.expect("it listens")
     }
 
-    pub async fn kv(&self) -> KvClient {
+    pub(crate) async fn kv(&self) -> KvClient {
         KvClient::new(self.channel().await)
     }
 }

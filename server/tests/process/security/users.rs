@@ -20,7 +20,7 @@ const CHEAP: &[&str] = &["--bcrypt-cost=4"];
 
 const DENIED: &str = "etcdserver: permission denied";
 
-pub fn with<T>(token: &str, request: T) -> Request<T> {
+pub(crate) fn with<T>(token: &str, request: T) -> Request<T> {
     let mut request = Request::new(request);
     let token = token.parse::<MetadataValue<_>>().expect("tokens are text");
     request.metadata_mut().insert("authorization", token);
@@ -38,7 +38,11 @@ async fn grant_role(auth: &mut AuthClient, user: &str, role: &str) -> Result<(),
     auth.user_grant_role(pb::AuthUserGrantRoleRequest { user, role }).await.map(drop)
 }
 
-pub async fn log_in(channel: &Channel, name: &str, password: &str) -> Result<String, Status> {
+pub(crate) async fn log_in(
+    channel: &Channel,
+    name: &str,
+    password: &str,
+) -> Result<String, Status> {
     let mut auth = AuthClient::new(channel.clone());
     let (name, password) = (name.to_owned(), password.to_owned());
     let answer = auth.authenticate(pb::AuthenticateRequest { name, password }).await?;
@@ -55,7 +59,7 @@ fn read_write(key: &str, range_end: &str) -> authpb::Permission {
 
 /// Adds root with the password "r", and bob with "b", who may read and write `[a, c)`. Then enables
 /// authentication.
-pub async fn populate(channel: &Channel) {
+pub(crate) async fn populate(channel: &Channel) {
     let mut auth = AuthClient::new(channel.clone());
     for (name, password) in [("root", "r"), ("bob", "b")] {
         add_user(&mut auth, name, password).await.expect("is added");
@@ -221,7 +225,9 @@ async fn a_stream_has_the_permissions_of_the_user_who_opened_it() {
     refused(lease.lease_revoke(with(&bob, revoke)).await, Code::PermissionDenied, DENIED);
 }
 
-pub fn tokio_stream_of<T>(items: Vec<T>) -> impl tonic::codegen::tokio_stream::Stream<Item = T>
+pub(crate) fn tokio_stream_of<T>(
+    items: Vec<T>,
+) -> impl tonic::codegen::tokio_stream::Stream<Item = T>
 where
     T: Send + 'static,
 {

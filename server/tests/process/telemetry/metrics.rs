@@ -85,7 +85,7 @@ const ASKED: &[(&str, &str, f64)] = &[
 const ROUNDS: usize = 60;
 
 /// Makes every kind of call that these metrics count, at each member.
-pub async fn load(channels: &[Channel], ports: &[u16]) {
+pub(crate) async fn load(channels: &[Channel], ports: &[u16]) {
     for (at, channel) in channels.iter().enumerate() {
         let mut kv = KvClient::new(channel.clone());
         let (mut watching, _) = Watching::open(channel.clone(), watch("/m/a/x", 0)).await;
@@ -111,7 +111,7 @@ pub async fn load(channels: &[Channel], ports: &[u16]) {
 }
 
 /// Checks the metrics text of each member.
-pub fn check(ports: &[u16]) {
+pub(crate) fn check(ports: &[u16]) {
     for port in ports {
         let page = Page::of(*port);
         for (name, labels, least) in ASKED {

@@ -14,21 +14,21 @@ use crate::rig::{Cluster, Server, binary, get, has_all, put, run};
 
 const PATIENCE: Duration = Duration::from_secs(40);
 
-pub struct Proxy {
+pub(crate) struct Proxy {
     /// A harness cluster of size one, in which the proxy runs instead of a member.
     pub cluster: Cluster,
 }
 
 impl Proxy {
-    pub fn prepare(name: &str) -> Proxy {
+    pub(crate) fn prepare(name: &str) -> Proxy {
         Proxy { cluster: Cluster::with_flags(name, 1, &[]) }
     }
 
-    pub fn address(&self) -> String {
+    pub(crate) fn address(&self) -> String {
         self.cluster.layout.client_address(0).to_string()
     }
 
-    pub fn start(&mut self, kind: &str, flags: &[&str], name_server: Option<&NameServer>) {
+    pub(crate) fn start(&mut self, kind: &str, flags: &[&str], name_server: Option<&NameServer>) {
         let mut command = Command::new(binary());
         command.args([kind, "start", "--listen-addr", &self.address()]).args(flags);
         if let Some(server) = name_server {
@@ -38,7 +38,7 @@ impl Proxy {
     }
 
     /// The output of a proxy that refuses to start.
-    pub fn refuses(
+    pub(crate) fn refuses(
         &mut self,
         kind: &str,
         flags: &[&str],
@@ -49,14 +49,14 @@ impl Proxy {
     }
 
     /// A client that has reached a member through the proxy.
-    pub async fn try_kv(&self) -> Option<KvClient> {
+    pub(crate) async fn try_kv(&self) -> Option<KvClient> {
         let channel = client::channel(&self.cluster.layout.client_url(0)).await.ok()?;
         let mut kv = KvClient::new(channel);
         kv.range(get("ready")).await.ok().map(|_| kv)
     }
 
     /// Like `try_kv`, but waits until a member can be reached.
-    pub async fn kv(&self) -> KvClient {
+    pub(crate) async fn kv(&self) -> KvClient {
         let start = Instant::now();
         loop {
             if let Some(kv) = self.try_kv().await {

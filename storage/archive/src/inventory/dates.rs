@@ -288,7 +288,7 @@ impl Inventory {
 
     /// The time from which `retention` counts back, if the member's clock shows `now`. The longest
     /// pause between two objects does not count, because it may be a jump of the clock.
-    pub fn time_for_retention(&self, retention: Retention, now: Time) -> Time {
+    pub(crate) fn time_for_retention(&self, retention: Retention, now: Time) -> Time {
         let Some(age) = retention.age else { return now };
         let dates = self.objects().map(|object| object.written).filter(|written| *written < now);
         let mut dates: Vec<Time> = dates.chain([now]).collect();

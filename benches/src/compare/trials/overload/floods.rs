@@ -35,7 +35,7 @@ pub(super) struct Flooding<'a> {
 }
 
 impl Flooding<'_> {
-    pub fn prepare(&self) -> Result<(), String> {
+    pub(super) fn prepare(&self) -> Result<(), String> {
         let (keys, val_size, batch) = match self.flood {
             Flood::Lists => (200_000, 1_000, 100),
             Flood::Watches => (3_000, 10_000, 8),
@@ -50,7 +50,7 @@ impl Flooding<'_> {
         }
     }
 
-    pub fn run(&self) -> Result<String, String> {
+    pub(super) fn run(&self) -> Result<String, String> {
         let (prefix, puts) = (&self.prefix(), self.load(Op::Put));
         let target = Target { address: self.address, token: self.token, time: self.time };
         let hold = |_open: nuisance::Connections| {

@@ -9,7 +9,7 @@ use crate::twin::differences::output::TTL;
 use crate::twin::generate::auth::Users;
 use crate::twin::script::step::{Step, Tool};
 
-pub const COMMANDS: &[(&str, usize)] = &[
+pub(crate) const COMMANDS: &[(&str, usize)] = &[
     ("get", 40),
     ("put", 30),
     ("del", 10),
@@ -57,7 +57,7 @@ const VALUES: [&str; 8] = ["1", "v", "it's", "a b", "", "\t\u{7f}\u{ad}\u{2028}"
 const LEASES: [&str; 7] = ["1", "1", "1f", "01F", "404", "0", "0x1"];
 
 impl Lines {
-    pub fn of_ctl(&mut self, draw: &mut Draw, users: &Users) -> Vec<Step> {
+    pub(crate) fn of_ctl(&mut self, draw: &mut Draw, users: &Users) -> Vec<Step> {
         self.count += 1;
         let as_root =
             |step: Step| step.with_token(&users.token_of("root").unwrap_or("none".into()));

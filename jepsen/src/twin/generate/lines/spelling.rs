@@ -8,7 +8,7 @@
 use super::{Draft, Draw};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub(super) enum Kind {
     Switch,
     Number,
     Duration,
@@ -16,21 +16,21 @@ pub enum Kind {
 }
 
 #[derive(Clone, Debug)]
-pub struct Flag {
+pub(super) struct Flag {
     pub name: String,
     pub short: Option<char>,
     pub kind: Kind,
 }
 
 /// A flag with its value in the plain form. A duration is a number of seconds.
-pub struct Given {
+pub(super) struct Given {
     pub flag: Flag,
     pub value: String,
 }
 
 impl Flag {
     /// Parses a line of a help text, such as `  -w, --write-out string   set the output format`.
-    pub fn of_help(line: &str) -> Option<Flag> {
+    pub(crate) fn of_help(line: &str) -> Option<Flag> {
         let names = line.strip_prefix("  ")?.trim_start().split("  ").next()?;
         let (short, long) = names.split_once("--").filter(|_| names.starts_with('-'))?;
         let (name, kind) = long.split_once(' ').unwrap_or((long, ""));

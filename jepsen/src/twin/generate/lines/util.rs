@@ -9,7 +9,7 @@ use crate::twin::client::commands::SNAPSHOT;
 use crate::twin::generate::kv;
 use crate::twin::script::step::{Step, Tool};
 
-pub const COMMANDS: &[(&str, usize)] = &[
+pub(crate) const COMMANDS: &[(&str, usize)] = &[
     ("snapshot status", 5),
     ("snapshot restore", 5),
     ("hashkv", 6),
@@ -22,7 +22,7 @@ pub const COMMANDS: &[(&str, usize)] = &[
 const FOLDERS: [&str; 2] = ["default.etcd", "new"];
 
 impl Lines {
-    pub fn of_util(&mut self, draw: &mut Draw) -> Vec<Step> {
+    pub(crate) fn of_util(&mut self, draw: &mut Draw) -> Vec<Step> {
         self.count += 1;
         if self.count % 40 == 1 {
             let mut steps = vec![Step::call("KV.Put", "key:\"first\",value:\"1\"")];

@@ -11,13 +11,13 @@ use holdfast_core::api::request::{
 use serde_json::{Value, json};
 
 /// The password of all users.
-pub const PASSWORD: &str = "secret";
+pub(super) const PASSWORD: &str = "secret";
 
 /// A path below `/v3`, and a request.
-pub type Call = (&'static str, Value);
+pub(super) type Call = (&'static str, Value);
 
 /// The call for an operation. `None` if no client can ask for it.
-pub fn of(op: &Op) -> Option<Call> {
+pub(super) fn of(op: &Op) -> Option<Call> {
     let alarm = |action: i32, member: u64, kind: i32| {
         ("maintenance/alarm", json!({ "action": action, "memberID": member, "alarm": kind }))
     };
@@ -47,7 +47,7 @@ pub fn of(op: &Op) -> Option<Call> {
     })
 }
 
-pub fn login(name: &str) -> Call {
+pub(super) fn login(name: &str) -> Call {
     ("auth/authenticate", json!({ "name": name, "password": PASSWORD }))
 }
 

@@ -38,7 +38,7 @@ struct History {
     fragile: Vec<i64>,
 }
 
-pub fn record(etcd: Recorder, seed: u64) -> Recording {
+pub(super) fn record(etcd: Recorder, seed: u64) -> Recording {
     // Added members have these sockets, and never answer.
     let sockets = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").expect("a port is free"));
     let urls =

@@ -34,7 +34,7 @@ const PATHS: [(u32, &str); 16] = [
 ];
 
 /// A message that is sent as it is.
-pub struct Encoded(Vec<u8>);
+pub(super) struct Encoded(Vec<u8>);
 
 impl Message for Encoded {
     fn encode_raw(&self, out: &mut impl BufMut) {
@@ -60,15 +60,15 @@ impl Message for Encoded {
     }
 }
 
-pub struct OddFields(DescriptorPool);
+pub(super) struct OddFields(DescriptorPool);
 
 impl OddFields {
-    pub fn new() -> OddFields {
+    pub(super) fn new() -> OddFields {
         OddFields(DescriptorPool::decode(DESCRIPTORS).expect("the build has written them"))
     }
 
     /// The path and the request for an operation. `None` if [`PATHS`] lacks its method.
-    pub fn call(&self, op: Op, draw: &mut Draw) -> Option<(&'static str, Encoded)> {
+    pub(super) fn call(&self, op: Op, draw: &mut Draw) -> Option<(&'static str, Encoded)> {
         let mut data = to_etcd(&own_entry(Identity::default(), op)).ok()?.data;
         let ((kind, _), length) = (decode_key(&mut data).ok()?, decode_varint(&mut data).ok()?);
         let (_, path) = PATHS.into_iter().find(|(known, _)| *known == kind)?;

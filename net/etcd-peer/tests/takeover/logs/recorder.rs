@@ -29,7 +29,7 @@ const ASKED: usize = 1;
 const FLAGS: &str = "--heartbeat-interval=100 --election-timeout=2000 --unsafe-no-fsync \
     --backend-batch-limit=1 --log-level=panic";
 
-pub struct Recorder {
+pub(super) struct Recorder {
     pub release: Release,
     /// The ids of the two etcds.
     pub ids: [u64; 2],
@@ -42,7 +42,7 @@ pub struct Recorder {
 
 impl Recorder {
     /// The sampled etcd founds the cluster. The other etcd joins as a learner, and is promoted.
-    pub fn start(trial: &Trial, release: Release) -> Recorder {
+    pub(super) fn start(trial: &Trial, release: Release) -> Recorder {
         let scratch = Folder::within(env!("CARGO_TARGET_TMPDIR").as_ref(), &trial.name());
         let flags = Vec::from_iter(FLAGS.split(' ').map(str::to_owned));
         let etcd = Etcd::start(trial, scratch.expect("the disk works"), &flags);
@@ -78,7 +78,7 @@ impl Recorder {
     }
 
     /// Makes a call as a client, and takes a sample. The answer may describe an error.
-    pub fn call(&mut self, call: &Call, token: &str) -> Value {
+    pub(super) fn call(&mut self, call: &Call, token: &str) -> Value {
         let answer = self.gateway(ASKED, token).begin(call.0, &call.1).and_then(receive);
         let answer = answer.unwrap_or_else(|why| panic!("etcd does not answer {call:?}: {why}"));
         self.sample();
@@ -89,7 +89,7 @@ impl Recorder {
     }
 
     /// Makes a gRPC call without a user, and takes a sample. Returns whether etcd has logged the request.
-    pub fn call_grpc(&mut self, path: &'static str, request: impl Message) -> bool {
+    pub(super) fn call_grpc(&mut self, path: &'static str, request: impl Message) -> bool {
         let (url, before) = (self.etcd.members.client_url(ASKED), self.samples.len());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         runtime.expect("it needs no thread").block_on(async {
@@ -103,7 +103,7 @@ impl Recorder {
     }
 
     /// Proposes an entry as a peer, and takes a sample.
-    pub fn propose(&mut self, entry: raftpb::Entry) {
+    pub(super) fn propose(&mut self, entry: raftpb::Entry) {
         let ([to, from], entries) = (self.ids, vec![entry]);
         let message =
             raftpb::Message { kind: raftpb::PROPOSE, to, from, entries, ..Default::default() };
@@ -118,7 +118,7 @@ impl Recorder {
     }
 
     /// Takes samples until the tables fulfil a condition.
-    pub fn wait_for(&mut self, condition: fn(&State) -> bool) {
+    pub(super) fn wait_for(&mut self, condition: fn(&State) -> bool) {
         until("the tables change", || {
             self.sample();
             condition(&self.state).then_some(())
@@ -157,7 +157,7 @@ impl Recorder {
     }
 
     /// Ends the etcds, and reads the files of the sampled etcd.
-    pub fn finish(mut self) -> Recording {
+    pub(super) fn finish(mut self) -> Recording {
         self.etcd.members.kill_together(&[SAMPLED, ASKED]);
         let log = Log::open(&self.file("wal"), 0).expect("etcd has written it");
         let entries = log.entries().map(|entry| {

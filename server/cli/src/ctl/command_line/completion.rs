@@ -22,7 +22,7 @@ const SHELLS: [(&str, Shell); 4] = [
     ("powershell", Shell::PowerShell),
 ];
 
-pub fn shells() -> PossibleValuesParser {
+pub(crate) fn shells() -> PossibleValuesParser {
     choice(&SHELLS.map(|(name, _)| name))
 }
 

@@ -13,12 +13,12 @@ use crate::ctl::commands::auth::Verb;
 use crate::ctl::flags::{Flag, Flags, Kind};
 
 /// The flags that a line of input may have in an interactive watch.
-pub fn watch_flags() -> Flags {
+pub(crate) fn watch_flags() -> Flags {
     Flags::new(WATCH_FLAGS.to_vec())
 }
 
 /// The top-level commands, grouped by purpose for the main help text.
-pub const SECTIONS: [(&str, &[&str]); 5] = [
+pub(crate) const SECTIONS: [(&str, &[&str]); 5] = [
     ("Key-value commands", &["compaction", "del", "get", "lease", "put", "txn", "watch"]),
     (
         "Cluster maintenance commands",
@@ -42,7 +42,7 @@ pub const SECTIONS: [(&str, &[&str]); 5] = [
 
 const NONE: &[Flag] = &[];
 
-pub const ROOT: Command = Command {
+pub(super) const ROOT: Command = Command {
     name: NAME,
     alias: None,
     usage: "",
@@ -569,7 +569,7 @@ const TTL_FLAGS: &[Flag] = &[Flag::switch("keys", "show the attached keys")];
 const MEMBER_LIST_FLAGS: &[Flag] =
     &[Flag::text("consistency", "l", "l: linearizable, s: serializable")];
 
-pub const GLOBAL: &[Flag] = &[
+pub(crate) const GLOBAL: &[Flag] = &[
     Flag {
         name: "endpoints",
         short: None,

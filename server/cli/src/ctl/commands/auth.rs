@@ -38,7 +38,7 @@ pub enum Verb {
     RoleRevokePermission,
 }
 
-pub async fn run(session: Session, verb: Verb) -> Result<(), Exit> {
+pub(crate) async fn run(session: Session, verb: Verb) -> Result<(), Exit> {
     check(verb, session.operands().len())?;
     match verb {
         Verb::Enable => enable(session).await,
@@ -314,7 +314,7 @@ fn new_password(session: &Session, name: &[u8]) -> Result<Vec<u8>, Exit> {
 
 /// Asks for a password on the terminal, without showing it. Without a terminal it is the next line
 /// of the standard input.
-pub fn ask_password(prompt: &str) -> std::io::Result<Vec<u8>> {
+pub(crate) fn ask_password(prompt: &str) -> std::io::Result<Vec<u8>> {
     use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
     let input = std::io::stdin();
     let mut line = Vec::new();

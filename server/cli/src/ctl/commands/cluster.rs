@@ -120,7 +120,7 @@ pub async fn status(mut session: Session) -> Result<(), Exit> {
 
 /// Asks each endpoint over a connection of its own. Returns the answers with their endpoints, and
 /// the last failure. Each failure is printed; `what` names the missing answer.
-pub async fn ask_each<A>(
+pub(crate) async fn ask_each<A>(
     session: &Session,
     settings: &Settings,
     what: &str,
@@ -146,7 +146,7 @@ pub async fn endpoints(session: &Session, settings: &Settings) -> Result<Vec<Str
     if !session.invocation.flags.switch("cluster") {
         return Ok(settings.endpoints.clone());
     }
-    let client = Client::new(settings.from_now())?;
+    let client = Client::new(settings.with_new_deadline())?;
     let request = pb::MemberListRequest { linearizable: true };
     let answer = client.ask(&method::MEMBER_LIST, &request).await.map_err(|failure| {
         let why = error_text(&failure.status);

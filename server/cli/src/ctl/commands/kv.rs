@@ -235,7 +235,7 @@ fn del_operands() -> Exit {
 }
 
 /// Warns and waits before a range is deleted, because the two operands may have been meant as two keys.
-pub fn warn_of_range(flags: &Flags, operands: &[Vec<u8>]) {
+pub(crate) fn warn_of_range(flags: &Flags, operands: &[Vec<u8>]) {
     let [key, end] = operands else { return };
     if flags.switch("range") {
         return;
@@ -251,7 +251,7 @@ pub fn warn_of_range(flags: &Flags, operands: &[Vec<u8>]) {
 
 const RANGE_DELAY: Duration = Duration::from_secs(2);
 
-pub fn compaction_request(
+pub(crate) fn compaction_request(
     flags: &Flags,
     operands: &[Vec<u8>],
 ) -> Result<pb::CompactionRequest, Exit> {

@@ -43,13 +43,13 @@ use crate::ctl::settings::Settings;
 use crate::ctl::{Session, complain};
 use progress::Progress;
 
-pub async fn alarm_list(mut session: Session) -> Result<(), Exit> {
+pub(crate) async fn alarm_list(mut session: Session) -> Result<(), Exit> {
     nothing(&session, "alarm list command accepts no arguments")?;
     let request = pb::AlarmRequest::default();
     Client::of(&mut session).await?.perform(&method::ALARM, &request, Answer::Alarms).await
 }
 
-pub async fn alarm_disarm(mut session: Session) -> Result<(), Exit> {
+pub(crate) async fn alarm_disarm(mut session: Session) -> Result<(), Exit> {
     nothing(&session, "alarm disarm command accepts no arguments")?;
     let client = Client::of(&mut session).await?;
     let mut all = pb::AlarmResponse::default();
@@ -154,7 +154,7 @@ fn target_version(operands: &[Vec<u8>]) -> Result<String, Exit> {
 }
 
 /// Runs `snapshot save`. It has no time limit, unless `--command-timeout` is given.
-pub async fn snapshot_save(mut session: Session) -> Result<(), Exit> {
+pub(crate) async fn snapshot_save(mut session: Session) -> Result<(), Exit> {
     let path = match (session.operands(), session.invocation.flags.switch("stdout")) {
         ([path], false) => Some(PathBuf::from(OsStr::from_bytes(path))),
         ([], true) if !std::io::stdout().is_terminal() => None,

@@ -51,7 +51,7 @@ pub async fn run(mut session: Session) -> Result<(), Exit> {
     let settings = Settings::of(&mut session).await?;
     let flags = &session.invocation.flags;
     let there = Client::new(settings.of_destination(flags, &destination)?)?;
-    let source = Client::new(settings.from_now())?;
+    let source = Client::new(settings.with_new_deadline())?;
     first_answer("source", source.connect()).await?;
     // This call also checks that the destination answers and accepts the login.
     let nothing = pb::TxnRequest::default();

@@ -54,7 +54,7 @@ struct Replacement {
     has_given_name: bool,
 }
 
-pub async fn run(mut session: Session) -> Result<(), Exit> {
+pub(crate) async fn run(mut session: Session) -> Result<(), Exit> {
     let operand = text(&name_of(session.operands())?)?;
     if operand.is_empty() {
         return Err(Exit::new(Exit::BAD_ARGS, "member name not provided"));

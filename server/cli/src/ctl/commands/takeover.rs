@@ -56,7 +56,7 @@ struct Order {
 const NEEDS_ROOT: &str =
     "takeover needs a user with the role root: set --user, or --cert to such a user's certificate";
 
-pub async fn run(session: Session, goal: Option<Program>) -> Result<(), Exit> {
+pub(crate) async fn run(session: Session, goal: Option<Program>) -> Result<(), Exit> {
     let denials = [Rejection::PermissionDenied, Rejection::UserEmpty];
     perform(session, goal).await.map_err(|exit| {
         match denials.iter().any(|denial| denial.text() == exit.sentence()) {

@@ -90,7 +90,7 @@ const SECTIONS: [Section; 6] = [
     },
 ];
 
-pub async fn run(mut session: Session) -> Result<(), Exit> {
+pub(crate) async fn run(mut session: Session) -> Result<(), Exit> {
     let rows = usize::try_from(session.invocation.flags.number("limit"));
     let (Ok(rows), []) = (rows, session.operands()) else {
         return Err(Exit::new(Exit::BAD_ARGS, "top takes no arguments, and no negative --limit"));

@@ -46,7 +46,7 @@ pub(super) struct Members {
 
 impl Members {
     /// Logs in, and checks that a member answers.
-    pub async fn reach(client: Client) -> Result<Members, Exit> {
+    pub(super) async fn reach(client: Client) -> Result<Members, Exit> {
         let endpoints = &client.settings.endpoints;
         let secure = client.settings.secure.clone().for_endpoints(endpoints);
         let routes = endpoints.iter().map(|endpoint| secure.page(endpoint));
@@ -68,7 +68,7 @@ impl Members {
     }
 
     /// The answer of a member. Its body may be a stream.
-    pub async fn ask(&self, question: &Question) -> Result<Response<Incoming>, Status> {
+    pub(super) async fn ask(&self, question: &Question) -> Result<Response<Incoming>, Status> {
         match question.body.strip_prefix(b"member=") {
             Some(id) if question.name == "load" => {
                 self.ask_member(&String::from_utf8_lossy(id), question).await

@@ -20,7 +20,7 @@ use crate::ctl::commands::cluster::{Health, Status};
 use crate::ctl::commands::maintenance::Hash;
 
 /// The lines of an answer; `None` if it does not have this format.
-pub fn text(answer: &Answer, hex: bool) -> Option<Vec<u8>> {
+pub(crate) fn text(answer: &Answer, hex: bool) -> Option<Vec<u8>> {
     let mut fields = Fields { hex, out: String::new() };
     match answer {
         Answer::Get(answer) => fields.get(answer),

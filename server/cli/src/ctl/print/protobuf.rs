@@ -11,7 +11,7 @@ use prost::Message;
 
 use super::Answer;
 
-pub fn bytes(answer: &Answer) -> Option<Vec<u8>> {
+pub(crate) fn bytes(answer: &Answer) -> Option<Vec<u8>> {
     Some(match answer {
         Answer::Get(answer) => answer.encode_to_vec(),
         Answer::Put(answer) => answer.encode_to_vec(),

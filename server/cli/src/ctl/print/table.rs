@@ -21,9 +21,9 @@ use crate::ctl::commands::cluster::{Health, Status};
 use crate::ctl::commands::maintenance::Hash;
 
 /// The titles, and the cells of each row.
-pub type Cells = (&'static [&'static str], Vec<Vec<String>>);
+pub(crate) type Cells = (&'static [&'static str], Vec<Vec<String>>);
 
-pub fn text(answer: &Answer) -> Option<String> {
+pub(crate) fn text(answer: &Answer) -> Option<String> {
     let (titles, rows) = match answer {
         Answer::Members(answer) => members(answer),
         Answer::Health(endpoints) => health(endpoints),
@@ -34,7 +34,7 @@ pub fn text(answer: &Answer) -> Option<String> {
     Some(draw(titles, &rows))
 }
 
-pub fn members(answer: &pb::MemberListResponse) -> Cells {
+pub(crate) fn members(answer: &pb::MemberListResponse) -> Cells {
     let row = |member: &pb::Member| {
         vec![
             format!("{:x}", member.id),
@@ -56,14 +56,14 @@ fn health(endpoints: &[Health]) -> Cells {
     (&["ENDPOINT", "HEALTH", "TOOK", "ERROR"], endpoints.iter().map(row).collect())
 }
 
-pub fn hashes(endpoints: &[Hash]) -> Cells {
+pub(crate) fn hashes(endpoints: &[Hash]) -> Cells {
     let row = |of: &Hash| {
         vec![of.endpoint.clone(), of.answer.hash.to_string(), of.answer.hash_revision.to_string()]
     };
     (&["ENDPOINT", "HASH", "HASH REVISION"], endpoints.iter().map(row).collect())
 }
 
-pub fn status(endpoints: &[Status]) -> Cells {
+pub(crate) fn status(endpoints: &[Status]) -> Cells {
     let titles: &[&str] = &[
         "ENDPOINT",
         "ID",
@@ -123,7 +123,7 @@ fn unused(answer: &pb::StatusResponse) -> i64 {
 }
 
 /// Draws a table with centred titles and right-aligned cells.
-pub fn draw(titles: &[&str], rows: &[Vec<String>]) -> String {
+pub(crate) fn draw(titles: &[&str], rows: &[Vec<String>]) -> String {
     let rows: Vec<Vec<&str>> =
         rows.iter().map(|row| row.iter().map(|cell| cell.trim()).collect()).collect();
     let widths: Vec<usize> = titles

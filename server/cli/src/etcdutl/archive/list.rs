@@ -23,7 +23,7 @@ struct Listed {
 }
 
 /// Prints the points in time that can be restored. Fails if there are none.
-pub fn list(line: &Line) -> Result<String, Failure> {
+pub(crate) fn list(line: &Line) -> Result<String, Failure> {
     let (is_json, from) = (is_json(line)?, line.flags.text("from"));
     let archived = Archived::open(from, line.flags.path("archive-keys"))?;
     let catalog = &archived.catalog;

@@ -20,7 +20,7 @@ const ADDS_POLICY: &str = "this upgrade would add a NetworkPolicy, which shuts o
                            or set networkPolicy.enabled=false to stay open to all pods";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Hook {
+pub(super) enum Hook {
     Prepare,
     Gate,
     Check,
@@ -28,7 +28,7 @@ pub enum Hook {
 
 /// The state of the Helm release, as a hook knows it before it asks a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Release {
+pub(super) enum Release {
     /// No object of the release exists.
     Absent,
     /// No hook has seen the release's cluster yet.
@@ -39,7 +39,7 @@ pub enum Release {
 }
 
 impl Hook {
-    pub fn current() -> Option<Hook> {
+    pub(super) fn current() -> Option<Hook> {
         match &*variable("HOLDFAST_HOOK")? {
             "prepare" => Some(Hook::Prepare),
             "gate" => Some(Hook::Gate),
@@ -51,7 +51,7 @@ impl Hook {
 impl Release {
     /// # Errors
     /// The change cannot work.
-    pub fn current() -> Result<Release, String> {
+    pub(super) fn current() -> Result<Release, String> {
         if let Some((applied, wanted)) = change_of("FIXED_VALUES") {
             return Err(format!(
                 "these values cannot change from `{applied}` to `{wanted}`: restore into a new release, or \
@@ -78,7 +78,7 @@ impl Release {
 
 /// The result of a hook that finds no cluster during an installation. It refuses a changed member
 /// list, because pods with different lists could found two clusters.
-pub fn without_cluster() -> Result<String, String> {
+pub(crate) fn without_cluster() -> Result<String, String> {
     match change_of("ETCD_INITIAL_CLUSTER") {
         None => Ok("no cluster runs yet\n".into()),
         Some(_) => {

@@ -16,7 +16,7 @@ use holdfast_net::proto::etcdserverpb::Member;
 
 /// One half of the work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Only {
+pub(super) enum Only {
     /// Removes no member
     Add,
     /// Adds no member
@@ -25,7 +25,7 @@ pub enum Only {
 
 /// The wanted state of the cluster.
 #[derive(Clone, Debug)]
-pub struct Goal {
+pub(super) struct Goal {
     /// The peer URL of each wanted member. All other members are removed
     pub peer_urls: Vec<String>,
     /// Does only one half of the work
@@ -35,7 +35,7 @@ pub struct Goal {
 }
 
 #[derive(Debug)]
-pub enum Step<'a> {
+pub(super) enum Step<'a> {
     Add(&'a str),
     Promote(&'a Member),
     Remove(&'a Member),
@@ -46,7 +46,7 @@ pub enum Step<'a> {
 
 impl Goal {
     /// Applies the laws. `healthy` has the ids of the members that serve linearizable reads.
-    pub fn next<'a>(&'a self, members: &'a [Member], healthy: &BTreeSet<u64>) -> Step<'a> {
+    pub(super) fn next<'a>(&'a self, members: &'a [Member], healthy: &BTreeSet<u64>) -> Step<'a> {
         let at = |url: &'a String| members.iter().filter(move |member| url_of(member) == url);
         let wanted: Vec<&Member> = self.peer_urls.iter().flat_map(at).collect();
         let voters: Vec<&Member> = wanted.iter().copied().filter(|one| !one.is_learner).collect();
@@ -89,7 +89,7 @@ impl Goal {
 }
 
 /// The first peer URL of a member, without the mark of an unfinished automatic replacement.
-pub fn url_of(member: &Member) -> &str {
+pub(super) fn url_of(member: &Member) -> &str {
     member.peer_ur_ls.first().map_or("", |url| PeerUrl::decode(url).url())
 }
 

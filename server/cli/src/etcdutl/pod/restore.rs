@@ -28,7 +28,7 @@ use crate::etcdutl::line::{Line, with_usage};
 use crate::etcdutl::restore::{OF_ARCHIVES, archive, report};
 
 /// Runs the command, and returns the final message.
-pub fn run(line: &Line) -> Result<String, Failure> {
+pub(crate) fn run(line: &Line) -> Result<String, Failure> {
     let (flags, installing) = (&line.flags, line.flags.text("installing"));
     line.require(&["installing"])?;
     let is_installing = go_notation::parse_bool(installing)

@@ -14,7 +14,7 @@ use holdfast_net::proto::etcdserverpb as pb;
 use crate::ctl::client::Client;
 use crate::ctl::complain;
 
-pub fn password(client: &Client) -> Result<String, &'static str> {
+pub(super) fn password(client: &Client) -> Result<String, &'static str> {
     match &client.settings.caller {
         Caller::User(name, password) if name == b"root" => {
             String::from_utf8(password.0.to_vec()).map_err(|_| "ETCDCTL_PASSWORD is not UTF-8")
@@ -24,7 +24,7 @@ pub fn password(client: &Client) -> Result<String, &'static str> {
 }
 
 /// Enables authentication, and skips the steps that were already done.
-pub async fn enable_auth(client: &Client, password: &str) -> Result<(), Failure> {
+pub(crate) async fn enable_auth(client: &Client, password: &str) -> Result<(), Failure> {
     if client.ask(&method::AUTH_STATUS, &pb::AuthStatusRequest {}).await?.enabled {
         return Ok(());
     }
@@ -53,6 +53,6 @@ pub async fn enable_auth(client: &Client, password: &str) -> Result<(), Failure>
 }
 
 /// Whether a member has refused a call for this reason.
-pub fn is(failure: &Failure, why: Rejection) -> bool {
+pub(super) fn is(failure: &Failure, why: Rejection) -> bool {
     failure.status.message() == why.to_string()
 }

@@ -64,7 +64,7 @@ enum Progress {
 }
 
 /// Runs the command, and returns the final message.
-pub fn run(line: &Line) -> Result<String, Failure> {
+pub(crate) fn run(line: &Line) -> Result<String, Failure> {
     line.no_operand()?;
     line.require(&["peer-urls"])?;
     let flags = &line.flags;
@@ -153,7 +153,7 @@ impl Run<'_> {
     /// last login. A client with a certificate does not notice that, because members then take the
     /// certificate's name for its user.
     fn reconnect(&mut self) -> Result<(), String> {
-        let mut settings = self.client.settings.from_now();
+        let mut settings = self.client.settings.with_new_deadline();
         settings.endpoints.rotate_left(1);
         self.client = Client::new(settings).map_err(|exit| exit.sentence().to_owned())?;
         Ok(())

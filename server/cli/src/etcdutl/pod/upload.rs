@@ -20,15 +20,15 @@ const PAUSE: Duration = Duration::from_millis(250);
 const FILE: &str = "snapshot.db";
 
 /// The folder for the upload. It exists while a restore needs it, and is removed when this is dropped.
-pub struct Inbox(PathBuf);
+pub(super) struct Inbox(PathBuf);
 
 impl Inbox {
-    pub fn open() -> io::Result<Inbox> {
+    pub(super) fn open() -> io::Result<Inbox> {
         fs::create_dir_all(folder()).map(|()| Inbox(folder()))
     }
 
     /// Blocks until the snapshot is there.
-    pub fn receive(&self, pod: &str) -> PathBuf {
+    pub(super) fn receive(&self, pod: &str) -> PathBuf {
         complain(&format!(
             "waiting for a snapshot: kubectl exec -i {pod} -c restore -- etcdutl pod upload <FILE\n"
         ));
@@ -52,7 +52,7 @@ fn folder() -> PathBuf {
     std::env::temp_dir().join("holdfast-upload")
 }
 
-pub fn run() -> Result<String, Failure> {
+pub(super) fn run() -> Result<String, Failure> {
     let folder = folder();
     if !folder.exists() || folder.join(FILE).exists() {
         return Err(

@@ -49,7 +49,7 @@ const INBOX_MAX: usize = 1 << 16;
 /// The most lease renewals that one client can have in flight.
 const RENEWALS_MAX: usize = 1024;
 
-pub struct Proxy {
+pub(super) struct Proxy {
     pub streams: Rc<Streams>,
     pub upstream: Rc<Upstream>,
     pub space: Space,
@@ -86,7 +86,7 @@ pub(super) struct CallInput {
 }
 
 /// Receives the events of clients' connections.
-pub struct ProxyServices(pub Rc<Proxy>);
+pub(super) struct ProxyServices(pub Rc<Proxy>);
 
 impl Services for ProxyServices {
     fn handle(&mut self, event: FromClient) {
@@ -110,7 +110,7 @@ impl Services for ProxyServices {
 type Ended = Result<Option<Bytes>, Status>;
 
 impl Proxy {
-    pub fn new(streams: Rc<Streams>, upstream: Rc<Upstream>, space: Space) -> Proxy {
+    pub(super) fn new(streams: Rc<Streams>, upstream: Rc<Upstream>, space: Space) -> Proxy {
         Proxy {
             streams,
             upstream,

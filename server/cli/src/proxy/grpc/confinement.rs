@@ -59,7 +59,7 @@ const CHECKS_MAX: usize = 32;
 
 /// The default confines nothing.
 #[derive(Clone, Debug, Default)]
-pub struct Confinement {
+pub(super) struct Confinement {
     closed: Vec<&'static str>,
     large_leases: RefCell<BTreeSet<i64>>,
 }
@@ -83,7 +83,7 @@ struct Attached {
 impl Confinement {
     /// # Errors
     /// `allowed` has an unknown area, or there is no namespace.
-    pub fn new(namespace: &[u8], allowed: &[String]) -> Result<Confinement, String> {
+    pub(super) fn new(namespace: &[u8], allowed: &[String]) -> Result<Confinement, String> {
         if let Some(unknown) = allowed.iter().find(|name| !AREAS.contains(&name.as_str())) {
             let areas = AREAS.join(", ");
             return Err(format!("--namespace-allow has {unknown:?}: choose from {areas}"));
@@ -96,7 +96,7 @@ impl Confinement {
         Ok(Confinement { closed, ..Confinement::default() })
     }
 
-    pub fn hides_leases(&self) -> bool {
+    pub(crate) fn hides_leases(&self) -> bool {
         self.closes(LEASES)
     }
 

@@ -33,7 +33,7 @@ use crate::ctl::client::Client;
 /// The pause between two attempts, as in etcd.
 const PAUSE: Duration = Duration::from_secs(1);
 
-pub struct Members {
+pub(super) struct Members {
     /// `--advertise-client-url`
     address: String,
     host: String,
@@ -42,7 +42,7 @@ pub struct Members {
 }
 
 #[derive(Clone, Debug)]
-pub struct Registration {
+pub(super) struct Registration {
     pub client: Client,
     /// `--resolver-prefix`, with the namespace in front.
     pub prefix: Vec<u8>,
@@ -52,20 +52,20 @@ pub struct Registration {
 
 impl Registration {
     /// Creates a registration. `prefix` is given without the namespace, as the proxy's clients see it.
-    pub fn new(client: Client, space: &Space, prefix: &str, ttl: i64) -> Registration {
+    pub(super) fn new(client: Client, space: &Space, prefix: &str, ttl: i64) -> Registration {
         Registration { client, prefix: space.key(prefix.as_bytes()), ttl }
     }
 }
 
 impl Members {
     /// A list with only this proxy, until others are known.
-    pub fn new(address: &str) -> Members {
+    pub(super) fn new(address: &str) -> Members {
         let name = rustix::system::uname();
         let host = name.nodename().to_string_lossy().into_owned();
         Members { address: address.to_owned(), host, known: RefCell::default() }
     }
 
-    pub fn list(&self, header: pb::ResponseHeader) -> pb::MemberListResponse {
+    pub(super) fn list(&self, header: pb::ResponseHeader) -> pb::MemberListResponse {
         let known = self.known.borrow();
         let member = |name: &str, address: &str| pb::Member {
             name: name.to_owned(),
@@ -79,7 +79,7 @@ impl Members {
         pb::MemberListResponse { header: Some(header), members }
     }
 
-    pub async fn register(self: Rc<Members>, by: Registration) {
+    pub(super) async fn register(self: Rc<Members>, by: Registration) {
         loop {
             match self.enter(&by).await {
                 Ok(lease) => {
@@ -113,7 +113,7 @@ impl Members {
     }
 
     /// Keeps the list of registered proxies up to date.
-    pub async fn observe(self: Rc<Members>, by: Registration) {
+    pub(super) async fn observe(self: Rc<Members>, by: Registration) {
         let prefix = [&by.prefix[..], b"/"].concat();
         let (key, range_end) = (prefix.clone().into(), prefix_end(&prefix).into());
         let request = pb::RangeRequest { key, range_end, ..Default::default() };

@@ -35,7 +35,7 @@ const fn number(name: &'static str, default: &'static str, help: &'static str) -
 }
 
 /// The flags of `etcd grpc-proxy start`.
-pub const FLAGS: &[Flag] = &[
+pub(crate) const FLAGS: &[Flag] = &[
     Flag::text("listen-addr", "127.0.0.1:23790", "Address to listen on."),
     list("endpoints", "127.0.0.1:2379", "Members to connect to, comma-separated."),
     Flag::text("discovery-srv", "", "Domain whose SRV records name the members."),
@@ -120,7 +120,7 @@ const IDLE: [(&str, &str); 2] = [
     ("experimental-enable-grpc-logging", "--debug shows what there is"),
 ];
 
-pub struct Options {
+pub(super) struct Options {
     /// `--listen-addr`
     pub address: String,
     /// `--metrics-addr`
@@ -158,7 +158,7 @@ impl Options {
     ///
     /// # Errors
     /// The flags do not fit together. The message is etcd's, if etcd has one.
-    pub fn of(flags: &Flags) -> Result<Options, String> {
+    pub(super) fn of(flags: &Flags) -> Result<Options, String> {
         let mut warnings = Vec::new();
         for (flag, instead) in IDLE.iter().filter(|(flag, _)| flags.changed(flag)) {
             warnings.push(format!("--{flag} is accepted and has no effect: {instead}"));
@@ -220,14 +220,14 @@ impl Options {
     ///
     /// # Errors
     /// A file for TLS cannot be used.
-    pub async fn client(&self, urls: &[String]) -> Result<Client, String> {
+    pub(super) async fn client(&self, urls: &[String]) -> Result<Client, String> {
         let endpoints = format!("--endpoints={}", urls.join(",")).into_bytes();
         from_flags::client(self.client.iter().cloned().chain([endpoints]).collect()).await
     }
 
     /// The options for the connections to members that carry clients' calls. They use the
     /// certificates of `client`.
-    pub fn upstream(&self, client: &Client) -> upstream::Options {
+    pub(crate) fn upstream(&self, client: &Client) -> upstream::Options {
         upstream::Options {
             secure: client.settings.secure.clone(),
             keepalive: self.keepalive,
@@ -241,7 +241,7 @@ impl Options {
     ///
     /// # Errors
     /// A file cannot be used.
-    pub fn credentials(&self) -> Result<Option<Arc<Credentials>>, String> {
+    pub(super) fn credentials(&self) -> Result<Option<Arc<Credentials>>, String> {
         let Some(tls) = &self.tls else { return Ok(None) };
         let host = self.address.rsplit_once(':').map_or("", |(host, _)| host);
         let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();

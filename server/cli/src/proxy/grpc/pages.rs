@@ -58,7 +58,7 @@ const FETCH: Duration = Duration::from_secs(10);
 
 const TEXT: &str = "text/plain; charset=utf-8";
 
-pub struct Pages {
+pub(super) struct Pages {
     pub proxy: Rc<Proxy>,
     pub profiles: bool,
     /// Whether each connection with TLS has a client certificate.

@@ -28,17 +28,17 @@ const ANSWERS_MAX: usize = 2048;
 const BYTES_MAX: usize = 64 << 20;
 
 /// The cache key: the caller's token, and the bytes of the request.
-pub type Question = (Option<String>, Bytes);
+pub(super) type Question = (Option<String>, Bytes);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Span {
+pub(super) struct Span {
     from: Bytes,
     /// The range end: empty for a single key, `\0` for no upper bound.
     to: Bytes,
 }
 
 impl Span {
-    pub fn new(from: &Bytes, to: &Bytes) -> Span {
+    pub(super) fn new(from: &Bytes, to: &Bytes) -> Span {
         Span { from: from.clone(), to: to.clone() }
     }
 
@@ -62,7 +62,7 @@ struct Kept {
 }
 
 #[derive(Default)]
-pub struct Reads {
+pub(super) struct Reads {
     kept: HashMap<Question, Kept>,
     /// The cache keys, oldest first. Some of their answers may have been removed already.
     order: VecDeque<Question>,
@@ -76,16 +76,16 @@ pub struct Reads {
 }
 
 impl Reads {
-    pub fn count(&self) -> usize {
+    pub(super) fn count(&self) -> usize {
         self.kept.len()
     }
 
-    pub fn has(&self, now: Instant, question: &Question) -> bool {
+    pub(super) fn has(&self, now: Instant, question: &Question) -> bool {
         self.usable(now, question).is_some()
     }
 
     /// The cached answer, if it can be reused. This counts as a hit or a miss.
-    pub fn find(&mut self, now: Instant, question: &Question) -> Option<Bytes> {
+    pub(super) fn find(&mut self, now: Instant, question: &Question) -> Option<Bytes> {
         let found = self.usable(now, question).map(|kept| kept.answer.clone());
         match found {
             Some(_) => self.hits += 1,
@@ -95,7 +95,13 @@ impl Reads {
     }
 
     /// Caches an answer. `read` has the answer and its revision, and `sent` is when the request was sent.
-    pub fn keep(&mut self, sent: Instant, question: Question, span: Span, read: (Bytes, i64)) {
+    pub(super) fn keep(
+        &mut self,
+        sent: Instant,
+        question: Question,
+        span: Span,
+        read: (Bytes, i64),
+    ) {
         let (answer, revision) = read;
         // Skips an answer that is too large, or may be older than a write that finished meanwhile.
         if revision < self.written || Some(sent) <= self.cleared || answer.len() > BYTES_MAX / 16 {
@@ -117,7 +123,7 @@ impl Reads {
 
     /// Removes the answers that a write to `spans` can change. `revision` is that of the write's
     /// answer.
-    pub fn wrote(&mut self, revision: i64, spans: &[Span]) {
+    pub(super) fn wrote(&mut self, revision: i64, spans: &[Span]) {
         self.written = self.written.max(revision);
         let meets = |kept: &Kept| spans.iter().any(|span| span.meets(&kept.span));
         let stale = self.kept.iter().filter(|(_, kept)| meets(kept));
@@ -126,7 +132,7 @@ impl Reads {
     }
 
     /// Removes all answers. Answers to requests that are still in flight will not be cached.
-    pub fn clear(&mut self, now: Instant) {
+    pub(super) fn clear(&mut self, now: Instant) {
         self.kept.clear();
         self.order.clear();
         (self.bytes, self.cleared) = (0, Some(now));
@@ -134,7 +140,7 @@ impl Reads {
 
     /// Removes an answer, but leaves its key in `order`. If the same key is cached again, the stale
     /// entry in `order` can evict the new answer a little early.
-    pub fn remove(&mut self, question: &Question) {
+    pub(super) fn remove(&mut self, question: &Question) {
         if let Some(kept) = self.kept.remove(question) {
             self.bytes -= kept.answer.len() + question.1.len();
         }
@@ -145,7 +151,7 @@ impl Reads {
     }
 }
 
-pub fn written_by(txn: &pb::TxnRequest) -> Vec<Span> {
+pub(crate) fn written_by(txn: &pb::TxnRequest) -> Vec<Span> {
     let mut spans = Vec::new();
     for op in txn.success.iter().chain(&txn.failure) {
         match &op.request {

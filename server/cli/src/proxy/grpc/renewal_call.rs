@@ -42,7 +42,7 @@ pub(super) struct RenewalCall {
 }
 
 impl RenewalCall {
-    pub fn open(upstream: Rc<Upstream>, metadata: MetadataMap) -> RenewalCall {
+    pub(super) fn open(upstream: Rc<Upstream>, metadata: MetadataMap) -> RenewalCall {
         let (requests, queue) = mpsc::channel(UNSENT_MAX);
         let (state, mut listener) = (Rc::new(RefCell::new(State::default())), JoinSet::new());
         let shared = state.clone();
@@ -53,13 +53,13 @@ impl RenewalCall {
         RenewalCall { requests, state, _listener: listener }
     }
 
-    pub fn has_ended(&self) -> bool {
+    pub(super) fn has_ended(&self) -> bool {
         self.state.borrow().end.is_some()
     }
 
     /// Renews a lease. Fails without sending if the member has not answered the previous renewal of
     /// this lease. The member may be frozen, and the caller can then open another call.
-    pub async fn renew(&self, id: i64) -> Result<pb::LeaseKeepAliveResponse, Status> {
+    pub(super) async fn renew(&self, id: i64) -> Result<pb::LeaseKeepAliveResponse, Status> {
         let room = self.requests.reserve().await;
         let (sender, answer) = oneshot::channel();
         let is_free = !self.state.borrow().unanswered.contains_key(&id);

@@ -25,7 +25,7 @@ const WAIT_MAX: Duration = Duration::from_millis(100);
 
 /// Renewals share a request only if they agree in all of these fields.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Lease {
+pub(super) struct Lease {
     pub id: i64,
     pub token: Option<String>,
     pub requires_leader: bool,
@@ -40,7 +40,7 @@ struct Renewal {
 }
 
 #[derive(Default)]
-pub struct Renewals {
+pub(super) struct Renewals {
     /// The newest renewal of each lease, until it has ended.
     newest: RefCell<HashMap<Lease, Rc<Renewal>>>,
 }
@@ -50,7 +50,7 @@ impl Renewals {
     ///
     /// # Errors
     /// The renewal failed. A missing lease is no error: the answer says that it is missing.
-    pub async fn renew(
+    pub(super) async fn renew(
         self: Rc<Renewals>,
         lease: Lease,
         request: impl Future<Output = Answer> + 'static,

@@ -25,22 +25,22 @@ const TO_THE_END: &[u8] = b"\0";
 
 /// A prefix of keys. If it is empty, messages stay as they are.
 #[derive(Clone, Debug, Default)]
-pub struct Space {
+pub(super) struct Space {
     prefix: Vec<u8>,
 }
 
 impl Space {
-    pub fn new(prefix: &[u8]) -> Space {
+    pub(super) fn new(prefix: &[u8]) -> Space {
         Space { prefix: prefix.to_vec() }
     }
 
     /// Whether there is no prefix.
-    pub fn is_everything(&self) -> bool {
+    pub(crate) fn is_everything(&self) -> bool {
         self.prefix.is_empty()
     }
 
     /// Whether a key, as members know it, is in the namespace.
-    pub fn contains(&self, key: &[u8]) -> bool {
+    pub(super) fn contains(&self, key: &[u8]) -> bool {
         key.starts_with(&self.prefix)
     }
 
@@ -48,7 +48,7 @@ impl Space {
     ///
     /// # Errors
     /// The message is malformed, or has no key.
-    pub fn request(&self, method: Method, message: Bytes) -> Result<Bytes, Status> {
+    pub(super) fn request(&self, method: Method, message: Bytes) -> Result<Bytes, Status> {
         if self.is_everything() {
             return Ok(message);
         }
@@ -78,7 +78,7 @@ impl Space {
     }
 
     /// Converts a member's answer for the client.
-    pub fn answer(&self, method: Method, message: Bytes) -> Result<Bytes, Status> {
+    pub(super) fn answer(&self, method: Method, message: Bytes) -> Result<Bytes, Status> {
         if self.is_everything() {
             return Ok(message);
         }
@@ -122,21 +122,21 @@ impl Space {
     }
 
     /// Converts a client's watch for the members.
-    pub fn watch(&self, ask: &mut pb::WatchCreateRequest) {
+    pub(super) fn watch(&self, ask: &mut pb::WatchCreateRequest) {
         if !self.is_everything() {
             self.interval(&mut ask.key, &mut ask.range_end);
         }
     }
 
     /// Removes the prefix from the keys of events.
-    pub fn events(&self, events: &mut [Event]) {
+    pub(super) fn events(&self, events: &mut [Event]) {
         if !self.is_everything() {
             let pairs = events.iter_mut().flat_map(|event| [&mut event.kv, &mut event.prev_kv]);
             pairs.flatten().for_each(|pair| self.strip(&mut pair.key));
         }
     }
 
-    pub fn key(&self, key: &[u8]) -> Vec<u8> {
+    pub(super) fn key(&self, key: &[u8]) -> Vec<u8> {
         [&self.prefix, key].concat()
     }
 

@@ -55,7 +55,7 @@ const ATTEMPTS_MAX: u32 = 10;
 const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(25);
 
 #[derive(Clone, Debug)]
-pub struct Options {
+pub(super) struct Options {
     pub secure: Secure,
     /// How often to check that a connection is alive, and how long to wait for the answer; `None`
     /// for no checks.
@@ -83,7 +83,7 @@ impl Drop for Line {
     }
 }
 
-pub struct Upstream {
+pub(super) struct Upstream {
     options: Options,
     lines: RefCell<BTreeMap<String, Rc<Line>>>,
     turn: Cell<usize>,
@@ -96,7 +96,7 @@ impl Upstream {
     ///
     /// # Errors
     /// An endpoint is no address, or a file for TLS cannot be used.
-    pub fn new(options: Options, urls: &[String]) -> Result<Rc<Upstream>, String> {
+    pub(super) fn new(options: Options, urls: &[String]) -> Result<Rc<Upstream>, String> {
         let options = Options { secure: options.secure.for_endpoints(urls), ..options };
         let (lines, opened) = (RefCell::default(), Rc::new(watch::Sender::new(0)));
         let upstream = Rc::new(Upstream { options, lines, turn: Cell::new(0), opened });
@@ -104,11 +104,11 @@ impl Upstream {
         Ok(upstream)
     }
 
-    pub fn urls(&self) -> Vec<String> {
+    pub(super) fn urls(&self) -> Vec<String> {
         self.lines.borrow().keys().cloned().collect()
     }
 
-    pub fn secure(&self) -> &Secure {
+    pub(super) fn secure(&self) -> &Secure {
         &self.options.secure
     }
 
@@ -116,7 +116,7 @@ impl Upstream {
     ///
     /// # Errors
     /// See [`Upstream::new`]. The endpoints then stay as they were.
-    pub fn set(&self, urls: &[String]) -> Result<(), String> {
+    pub(super) fn set(&self, urls: &[String]) -> Result<(), String> {
         let mut lines = BTreeMap::new();
         let known = self.lines.borrow();
         for url in urls {
@@ -163,7 +163,7 @@ impl Upstream {
     ///
     /// # Errors
     /// No member could be reached in time.
-    pub async fn link(&self) -> Result<Link, Status> {
+    pub(super) async fn link(&self) -> Result<Link, Status> {
         self.line().await.map(|(_, link)| link)
     }
 
@@ -198,7 +198,7 @@ impl Upstream {
     }
 
     /// Asks one member. An answer that takes longer than `limit` counts as Unavailable.
-    pub async fn ask_within(
+    pub(crate) async fn ask_within(
         &self,
         limit: Duration,
         method: Method,
@@ -222,7 +222,7 @@ impl Upstream {
     }
 
     /// Makes a call with one request and one answer.
-    pub async fn ask(
+    pub(super) async fn ask(
         &self,
         method: Method,
         metadata: &MetadataMap,
@@ -248,7 +248,7 @@ impl Upstream {
     }
 
     /// Refuses a request that is too large, with the message of etcd's client.
-    pub fn check(&self, message: &Bytes) -> Result<(), Status> {
+    pub(super) fn check(&self, message: &Bytes) -> Result<(), Status> {
         let (bytes, max) = (message.len(), self.options.send_max);
         match bytes > max {
             false => Ok(()),
@@ -259,7 +259,7 @@ impl Upstream {
     }
 
     /// Updates the endpoints regularly from the cluster's list of members.
-    pub async fn synchronize(self: Rc<Upstream>, every: Duration) {
+    pub(crate) async fn synchronize(self: Rc<Upstream>, every: Duration) {
         loop {
             sleep(every).await;
             let request = pb::MemberListRequest::default().encode_to_vec();

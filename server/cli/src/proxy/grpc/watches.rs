@@ -43,7 +43,7 @@ use prost::Message;
 
 /// The properties that watches must have in common to share a source (the proxy's watch at a member).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Kind {
+pub(super) struct Kind {
     /// The token, whose permissions count.
     pub token: Option<String>,
     /// The encoded watch request, without the fields in which the sharing watches may differ.
@@ -51,13 +51,13 @@ pub struct Kind {
 }
 
 /// A watch of a client: its call, and its id within the call.
-pub type WatchId = (StreamId, i64);
+pub(super) type WatchId = (StreamId, i64);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct SourceId(pub u64);
+pub(super) struct SourceId(pub u64);
 
 #[derive(Debug)]
-pub enum Step {
+pub(super) enum Step {
     Tell(StreamId, Payload),
     /// Open a source (the proxy's watch at a member). [`Watches::restart`] returns its request.
     Open(SourceId),
@@ -111,7 +111,7 @@ struct Client {
 
 /// The watches of all clients, and their sources (the proxy's watches at members).
 #[derive(Default)]
-pub struct Watches {
+pub(super) struct Watches {
     clients: BTreeMap<StreamId, Client>,
     watches: BTreeMap<WatchId, Watch>,
     sources: BTreeMap<SourceId, Source>,
@@ -129,32 +129,32 @@ pub struct Watches {
 }
 
 impl Watches {
-    pub fn step(&mut self) -> Option<Step> {
+    pub(super) fn step(&mut self) -> Option<Step> {
         self.steps.pop_front()
     }
 
     /// The number of watches, and the number of sources.
-    pub fn counts(&self) -> (usize, usize) {
+    pub(super) fn counts(&self) -> (usize, usize) {
         (self.watches.len(), self.sources.len())
     }
 
     /// The number of answers with events that members did not have to send.
-    pub fn saved(&self) -> u64 {
+    pub(super) fn saved(&self) -> u64 {
         self.saved
     }
 
-    pub fn header(&self) -> pb::ResponseHeader {
+    pub(super) fn header(&self) -> pb::ResponseHeader {
         self.header
     }
 
     /// The calls that have a watch on this source.
-    pub fn streams(&self, id: SourceId) -> BTreeSet<StreamId> {
+    pub(super) fn streams(&self, id: SourceId) -> BTreeSet<StreamId> {
         let watches = self.sources.get(&id).map(|source| &source.watches);
         watches.into_iter().flatten().map(|(stream, _)| *stream).collect()
     }
 
     /// Records the header of an answer, if it is the newest.
-    pub fn note(&mut self, header: &pb::ResponseHeader) {
+    pub(super) fn note(&mut self, header: &pb::ResponseHeader) {
         if header.revision >= self.seen {
             self.seen = header.revision;
             self.header = *header;
@@ -163,7 +163,7 @@ impl Watches {
 
     /// Records the header of a linearizable answer. `known` is the newest revision that was known before
     /// the request. A lower revision in the header shows that the cluster was restored from a backup.
-    pub fn note_linearizable(&mut self, header: &pb::ResponseHeader, known: i64) {
+    pub(crate) fn note_linearizable(&mut self, header: &pb::ResponseHeader, known: i64) {
         if header.revision < known {
             self.seen = 0;
         }
@@ -171,7 +171,12 @@ impl Watches {
     }
 
     /// Adds a watch that a member has permitted.
-    pub fn create(&mut self, stream: StreamId, token: Option<String>, ask: pb::WatchCreateRequest) {
+    pub(super) fn create(
+        &mut self,
+        stream: StreamId,
+        token: Option<String>,
+        ask: pb::WatchCreateRequest,
+    ) {
         let client = self.clients.entry(stream).or_default();
         let is_taken = |id| self.watches.contains_key(&(stream, id)) || client.ended.contains(&id);
         let mut id = ask.watch_id;
@@ -201,7 +206,7 @@ impl Watches {
         self.join((stream, id));
     }
 
-    pub fn cancel(&mut self, stream: StreamId, id: i64) {
+    pub(super) fn cancel(&mut self, stream: StreamId, id: i64) {
         let has_ended =
             self.clients.get_mut(&stream).is_some_and(|client| client.ended.remove(&id));
         if has_ended || self.watches.contains_key(&(stream, id)) {
@@ -213,7 +218,7 @@ impl Watches {
     }
 
     /// Handles a client's progress request. As at a member, a call without watches gets no answer.
-    pub fn ask_progress(&mut self, stream: StreamId) {
+    pub(super) fn ask_progress(&mut self, stream: StreamId) {
         if self.ids_of(stream).is_empty() {
             return;
         }
@@ -224,17 +229,17 @@ impl Watches {
     }
 
     /// Whether a member has ever permitted a watch of this call.
-    pub fn has_admitted(&self, stream: StreamId) -> bool {
+    pub(crate) fn has_admitted(&self, stream: StreamId) -> bool {
         self.clients.contains_key(&stream)
     }
 
-    pub fn awaits_progress(&self, stream: StreamId) -> bool {
+    pub(crate) fn awaits_progress(&self, stream: StreamId) -> bool {
         self.clients.get(&stream).is_some_and(|client| client.asked.is_some())
     }
 
     /// Repeats a client's progress request to the members, in case they were behind the last time,
     /// or the request was lost.
-    pub fn ask_again(&mut self, stream: StreamId) {
+    pub(super) fn ask_again(&mut self, stream: StreamId) {
         if !self.awaits_progress(stream) {
             return;
         }
@@ -243,7 +248,7 @@ impl Watches {
         self.steps.extend(sources.into_iter().map(Step::AskProgress));
     }
 
-    pub fn leave(&mut self, stream: StreamId) {
+    pub(super) fn leave(&mut self, stream: StreamId) {
         for id in self.ids_of(stream) {
             self.part(id);
             self.watches.remove(&id);
@@ -252,7 +257,7 @@ impl Watches {
     }
 
     /// Detaches the watches of a slow client from their sources, so that no events pile up (law 3).
-    pub fn fill(&mut self, stream: StreamId) {
+    pub(super) fn fill(&mut self, stream: StreamId) {
         if let Some(client) = self.clients.get_mut(&stream) {
             client.is_full = true;
             self.ids_of(stream).into_iter().for_each(|id| self.part(id));
@@ -260,7 +265,7 @@ impl Watches {
     }
 
     /// Resumes the watches of a slow client that has read its messages.
-    pub fn drain(&mut self, stream: StreamId) {
+    pub(super) fn drain(&mut self, stream: StreamId) {
         let Some(client) = self.clients.get_mut(&stream) else { return };
         if std::mem::take(&mut client.is_full) {
             self.ids_of(stream).into_iter().for_each(|id| self.join(id));
@@ -269,7 +274,10 @@ impl Watches {
 
     /// Returns the token and the request for a source, at its start and after each reconnect. The
     /// source begins at the first revision that one of its watches lacks.
-    pub fn restart(&mut self, id: SourceId) -> Option<(Option<String>, pb::WatchCreateRequest)> {
+    pub(super) fn restart(
+        &mut self,
+        id: SourceId,
+    ) -> Option<(Option<String>, pb::WatchCreateRequest)> {
         let source = self.sources.get_mut(&id)?;
         let watches = source.watches.iter().filter_map(|id| self.watches.get(id));
         let from = watches.map(|watch| watch.next).min()?;
@@ -284,7 +292,7 @@ impl Watches {
 
     /// Whether a source exists only until its watches have caught up with the main source. The
     /// caller regularly sends progress requests for such a source.
-    pub fn is_second(&self, id: SourceId) -> bool {
+    pub(super) fn is_second(&self, id: SourceId) -> bool {
         self.sources.get(&id).is_some_and(|source| self.main(&source.kind) != Some(id))
     }
 
@@ -295,7 +303,7 @@ impl Watches {
     }
 
     /// Handles a member's answer for a source.
-    pub fn hear(&mut self, id: SourceId, answer: pb::WatchResponse) {
+    pub(super) fn hear(&mut self, id: SourceId, answer: pb::WatchResponse) {
         let header = answer.header.unwrap_or_default();
         self.note(&header);
         if !self.sources.contains_key(&id) {
@@ -315,7 +323,7 @@ impl Watches {
     }
 
     /// Closes a source. Returns the calls of its watches, which the caller must end.
-    pub fn lose(&mut self, id: SourceId) -> BTreeSet<StreamId> {
+    pub(super) fn lose(&mut self, id: SourceId) -> BTreeSet<StreamId> {
         let streams = self.streams(id);
         self.close(id);
         streams
@@ -550,7 +558,7 @@ impl Watches {
     }
 
     /// Refuses a client's request for a watch.
-    pub fn refuse(&mut self, stream: StreamId, reason: &str) {
+    pub(super) fn refuse(&mut self, stream: StreamId, reason: &str) {
         let answer = pb::WatchResponse {
             watch_id: -1,
             created: true,

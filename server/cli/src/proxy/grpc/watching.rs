@@ -56,7 +56,7 @@ const LOGGED_OUT: &str =
 
 /// The watches of clients, and the proxy's running watches at members.
 #[derive(Default)]
-pub struct Watching {
+pub(super) struct Watching {
     watches: RefCell<Watches>,
     sources: RefCell<BTreeMap<SourceId, Source>>,
 }
@@ -68,25 +68,25 @@ struct Source {
 }
 
 impl Watching {
-    pub fn header(&self) -> pb::ResponseHeader {
+    pub(super) fn header(&self) -> pb::ResponseHeader {
         self.watches.borrow().header()
     }
 
-    pub fn note(&self, header: &pb::ResponseHeader) {
+    pub(super) fn note(&self, header: &pb::ResponseHeader) {
         self.watches.borrow_mut().note(header);
     }
 
-    pub fn note_linearizable(&self, header: &pb::ResponseHeader, known: i64) {
+    pub(crate) fn note_linearizable(&self, header: &pb::ResponseHeader, known: i64) {
         self.watches.borrow_mut().note_linearizable(header, known);
     }
 
     /// The number of clients' watches, and the number of the proxy's watches at members.
-    pub fn counts(&self) -> (usize, usize) {
+    pub(super) fn counts(&self) -> (usize, usize) {
         self.watches.borrow().counts()
     }
 
     /// The number of answers with events that members did not have to send.
-    pub fn saved(&self) -> u64 {
+    pub(super) fn saved(&self) -> u64 {
         self.watches.borrow().saved()
     }
 

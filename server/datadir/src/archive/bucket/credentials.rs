@@ -19,7 +19,7 @@ use super::failure;
 
 /// Wraps the source of credentials that the S3 client has chosen.
 #[derive(Debug)]
-pub struct Checked {
+pub(super) struct Checked {
     pub source: AwsCredentialProvider,
     /// `AWS_WEB_IDENTITY_TOKEN_FILE`, if the source reads it. Its content becomes a part of a URL.
     pub identity_file: Option<PathBuf>,

@@ -26,7 +26,7 @@ use tokio::time::{sleep, timeout};
 use super::{cause, failure};
 use crate::archive::s3_transport;
 
-pub async fn begin(
+pub(super) async fn begin(
     store: &AmazonS3,
     path: &Path,
     mut options: GetOptions,

@@ -23,10 +23,10 @@ use url::Url;
 
 use crate::datadir::cause::unfit;
 
-pub struct Settings(BTreeMap<String, OsString>);
+pub(crate) struct Settings(BTreeMap<String, OsString>);
 
 impl Settings {
-    pub fn new(variables: impl Iterator<Item = (OsString, OsString)>) -> Settings {
+    pub(crate) fn new(variables: impl Iterator<Item = (OsString, OsString)>) -> Settings {
         let trimmed = variables.filter_map(|(name, value)| {
             let value = value.to_str().map_or(value.clone(), |text| text.trim().into());
             Some((name.into_string().ok()?, value)).filter(|(_, value)| !value.is_empty())
@@ -34,12 +34,12 @@ impl Settings {
         Settings(trimmed.collect())
     }
 
-    pub fn text(&self, name: &str) -> Option<&str> {
+    pub(crate) fn text(&self, name: &str) -> Option<&str> {
         // A value that is not UTF-8 becomes U+FFFD, which the caller refuses in every variable.
         self.0.get(name).map(|value| value.to_str().unwrap_or("\u{fffd}"))
     }
 
-    pub fn path(&self, name: &str) -> Option<PathBuf> {
+    pub(crate) fn path(&self, name: &str) -> Option<PathBuf> {
         self.0.get(name).map(PathBuf::from)
     }
 
@@ -47,7 +47,7 @@ impl Settings {
     ///
     /// # Errors
     /// A variable or the name of the bucket cannot be used.
-    pub fn builder(&self, bucket: &str) -> Result<AmazonS3Builder, Cause> {
+    pub(crate) fn builder(&self, bucket: &str) -> Result<AmazonS3Builder, Cause> {
         let mut builder = AmazonS3Builder::new();
         for name in self.0.keys().filter(|name| name.starts_with("AWS_")) {
             let Ok(key) = name.to_ascii_lowercase().parse::<Key>() else { continue };
@@ -129,7 +129,7 @@ fn check_hosts(builder: &AmazonS3Builder, bucket: &str) -> Result<(), Cause> {
 }
 
 /// Whether a boolean setting is true, as the S3 client parses it.
-pub fn is_on(builder: &AmazonS3Builder, key: Key) -> bool {
+pub(super) fn is_on(builder: &AmazonS3Builder, key: Key) -> bool {
     let value = builder.get_config_value(&key).unwrap_or_default().to_lowercase();
     matches!(&*value, "1" | "true" | "on" | "yes" | "y")
 }

@@ -27,23 +27,28 @@ use object_store::{
 };
 
 /// Two clients for one bucket: one sends checksums, the other does not.
-pub struct Uploads {
+pub(super) struct Uploads {
     plain: AmazonS3,
     summing: AmazonS3,
     has_checksum: Arc<AtomicBool>,
 }
 
 impl Uploads {
-    pub fn new(plain: AmazonS3, summing: AmazonS3) -> Uploads {
+    pub(super) fn new(plain: AmazonS3, summing: AmazonS3) -> Uploads {
         Uploads { plain, summing, has_checksum: Arc::default() }
     }
 
-    pub async fn put(&self, path: &Path, data: PutPayload, how: PutOptions) -> Result<PutResult> {
+    pub(super) async fn put(
+        &self,
+        path: &Path,
+        data: PutPayload,
+        how: PutOptions,
+    ) -> Result<PutResult> {
         let put = self.either_way(|store| store.put_opts(path, data.clone(), how.clone()));
         Ok(put.await?.0)
     }
 
-    pub async fn begin(
+    pub(super) async fn begin(
         &self,
         path: &Path,
         options: PutMultipartOptions,

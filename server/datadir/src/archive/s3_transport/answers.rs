@@ -27,7 +27,7 @@ use quick_xml::events::Event;
 use super::Service;
 
 /// What is kept of a request to check its answer.
-pub struct Asked {
+pub(super) struct Asked {
     kind: Kind,
     /// The credentials that the request contains.
     secrets: Vec<Vec<u8>>,
@@ -47,7 +47,7 @@ enum Kind {
 }
 
 impl Asked {
-    pub fn of(request: &HttpRequest, service: &Service) -> Asked {
+    pub(super) fn of(request: &HttpRequest, service: &Service) -> Asked {
         let (path, query) = (request.uri().path(), request.uri().query().unwrap_or_default());
         let pairs = || url::form_urlencoded::parse(query.as_bytes());
         let has = |wanted: &str| pairs().any(|(name, _)| name == wanted);
@@ -72,7 +72,7 @@ impl Asked {
     }
 
     /// Checks an answer. Returns the answer to pass to the S3 client, or why the request failed.
-    pub fn checked(&self, answer: Response<Bytes>) -> Result<Response<Bytes>, Cause> {
+    pub(super) fn checked(&self, answer: Response<Bytes>) -> Result<Response<Bytes>, Cause> {
         let (mut head, body) = answer.into_parts();
         if !head.status.is_success() {
             let reason = self.reason(&elements(&body).unwrap_or_default());

@@ -19,30 +19,30 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 #[derive(Clone)]
-pub struct Meter {
+pub(super) struct Meter {
     limit: Duration,
     read: Arc<AtomicU64>,
     written: Arc<AtomicU64>,
 }
 
 impl Meter {
-    pub fn new(limit: Duration) -> Meter {
+    pub(super) fn new(limit: Duration) -> Meter {
         Meter { limit, read: Arc::default(), written: Arc::default() }
     }
 
-    pub fn on(&self, stream: TcpStream) -> Metered {
+    pub(super) fn on(&self, stream: TcpStream) -> Metered {
         Metered { stream, meter: self.clone() }
     }
 
     /// Waits for `work`. Times out if the connection stops transferring bytes.
-    pub async fn while_moving<T>(&self, work: impl Future<Output = T>) -> io::Result<T> {
+    pub(crate) async fn while_moving<T>(&self, work: impl Future<Output = T>) -> io::Result<T> {
         self.wait(work, 0).await
     }
 
     /// Waits for the answer to a request. Bytes that have left this machine may still be buffered
     /// in a proxy or in the server's kernel, where their progress is not visible. So the timeout is
     /// extended by its own length for each MiB sent, up to [`BUFFERED_MIB_MAX`].
-    pub async fn while_sending<T>(&self, work: impl Future<Output = T>) -> io::Result<T> {
+    pub(crate) async fn while_sending<T>(&self, work: impl Future<Output = T>) -> io::Result<T> {
         self.wait(work, BUFFERED_MIB_MAX << 20).await
     }
 
@@ -64,7 +64,7 @@ impl Meter {
     }
 }
 
-pub struct Metered {
+pub(super) struct Metered {
     stream: TcpStream,
     meter: Meter,
 }

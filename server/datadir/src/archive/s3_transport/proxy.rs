@@ -11,7 +11,7 @@
 //! Worked example: with `HTTPS_PROXY=proxy:3128` and `NO_PROXY=.internal,10.0.0.0/8`, a request to
 //! `https://s3.amazonaws.com` goes through the proxy, and one to `https://minio.internal` does not.
 
-pub use holdfast_client::http_proxy::Proxy;
+pub(crate) use holdfast_client::http_proxy::Proxy;
 use holdfast_client::http_proxy::{ip, is_loopback};
 use holdfast_core::store::Cause;
 use http::Uri;
@@ -20,7 +20,7 @@ use url::Url;
 
 use crate::datadir::cause::unfit;
 
-pub struct Proxies {
+pub(crate) struct Proxies {
     secure: Option<Named>,
     plain: Option<Named>,
     exceptions: String,
@@ -33,7 +33,7 @@ struct Named {
 
 impl Proxies {
     /// `variable` returns the value of a variable that is set.
-    pub fn read<'a>(variable: impl Fn(&str) -> Option<&'a str>) -> Proxies {
+    pub(crate) fn read<'a>(variable: impl Fn(&str) -> Option<&'a str>) -> Proxies {
         let first = |names: &[&str]| {
             let mut names = names.iter().flat_map(|name| [name.to_string(), name.to_uppercase()]);
             names.find_map(|name| Some((variable(&name)?, name)))
@@ -54,7 +54,7 @@ impl Proxies {
         Proxies { secure: proxy("https_proxy"), plain: proxy("http_proxy"), exceptions }
     }
 
-    pub fn of(&self, uri: &Uri) -> Result<Option<&Proxy>, Cause> {
+    pub(crate) fn of(&self, uri: &Uri) -> Result<Option<&Proxy>, Cause> {
         let host = uri.host().unwrap_or_default().to_lowercase();
         if is_excepted(&self.exceptions, uri) {
             return Ok(None);

@@ -36,7 +36,7 @@ pub(super) struct ReadableLog {
 }
 
 impl ReadableLog {
-    pub fn read(
+    pub(super) fn read(
         files: &MemberFiles,
         owner: Option<EngineIdentity>,
         after: Position,
@@ -64,7 +64,7 @@ impl ReadableLog {
     }
 
     /// The log from its first entry on, if it is complete and includes the checkpoint at `mark`.
-    pub fn whole(
+    pub(super) fn whole(
         files: &MemberFiles,
         owner: Option<EngineIdentity>,
         mark: Mark,

@@ -39,12 +39,12 @@ struct Content {
 }
 
 impl Overlay {
-    pub fn new(root: &Path) -> Overlay {
+    pub(crate) fn new(root: &Path) -> Overlay {
         Overlay { root: root.to_path_buf(), known: Mutex::default() }
     }
 
     /// The real directory that serves as `folder` of the member in `root`.
-    pub fn path(root: &Path, folder: &str) -> PathBuf {
+    pub(crate) fn path(root: &Path, folder: &str) -> PathBuf {
         match folder {
             "wal" => link::place(root),
             "data" if root.join(SUPERBLOCK).exists() => root.to_path_buf(),

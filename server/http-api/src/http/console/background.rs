@@ -24,7 +24,10 @@ pub(super) struct Background {
 
 impl Background {
     /// A value is kept for at least `age_min`.
-    pub fn new(age_min: Duration, fetch: impl Fn() -> Value + Send + Sync + 'static) -> Background {
+    pub(super) fn new(
+        age_min: Duration,
+        fetch: impl Fn() -> Value + Send + Sync + 'static,
+    ) -> Background {
         Background {
             state: Sender::new((Value::Null, Some(Instant::now()))),
             fetch: Arc::new(fetch),
@@ -32,7 +35,7 @@ impl Background {
         }
     }
 
-    pub async fn get(&self) -> Value {
+    pub(super) async fn get(&self) -> Value {
         let began = Instant::now();
         if self.state.send_if_modified(|(_, due)| due.take_if(|due| *due <= began).is_some()) {
             let (state, fetch, age_min) = (self.state.clone(), self.fetch.clone(), self.age_min);

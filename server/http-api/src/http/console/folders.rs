@@ -36,19 +36,19 @@ pub(super) struct Span {
 }
 
 impl Span {
-    pub fn of_prefix(prefix: &[u8]) -> Span {
+    pub(crate) fn of_prefix(prefix: &[u8]) -> Span {
         Span { start: prefix.max(b"\0").to_vec(), end: after(prefix) }
     }
 
     /// The keys that are in both spans, if there can be any.
-    pub fn within(&self, other: &Span) -> Option<Span> {
+    pub(super) fn within(&self, other: &Span) -> Option<Span> {
         let (start, end) =
             ((&self.start).max(&other.start), self.end.iter().chain(&other.end).min());
         end.is_none_or(|end| start < end).then(|| Span { start: start.clone(), end: end.cloned() })
     }
 
     /// Returns the same keys as sorted spans that neither overlap nor touch.
-    pub fn merged(mut spans: Vec<Span>) -> Vec<Span> {
+    pub(super) fn merged(mut spans: Vec<Span>) -> Vec<Span> {
         spans.sort();
         spans.dedup_by(|later, earlier| {
             let touches = earlier.end.as_ref().is_none_or(|end| later.start <= *end);
@@ -60,7 +60,7 @@ impl Span {
         spans
     }
 
-    pub fn range(&self) -> KeyRange {
+    pub(super) fn range(&self) -> KeyRange {
         between(&self.start, self.end.clone())
     }
 }
@@ -82,7 +82,7 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    pub fn json(&self) -> Value {
+    pub(super) fn json(&self) -> Value {
         json!({
             "name": text(&self.name), "is_folder": self.is_folder,
             "keys": self.keys, "bytes": self.bytes, "is_estimated": self.is_estimated,
@@ -90,7 +90,7 @@ impl Entry {
     }
 
     /// Scales the entry up to `keys` keys, at the mean size of the keys counted so far.
-    pub fn extrapolate(&mut self, keys: u64) {
+    pub(super) fn extrapolate(&mut self, keys: u64) {
         self.bytes =
             (u128::from(self.bytes) * u128::from(keys) / u128::from(self.keys.max(1))) as u64;
         (self.is_estimated, self.keys) = (self.is_estimated || keys != self.keys, keys);
@@ -98,12 +98,12 @@ impl Entry {
 }
 
 impl<V: View> Readable<V> {
-    pub fn has(&self, key: &[u8]) -> bool {
+    pub(super) fn has(&self, key: &[u8]) -> bool {
         let begun = &self.spans[..self.spans.partition_point(|span| &span.start[..] <= key)];
         begun.last().is_some_and(|span| span.end.as_deref().is_none_or(|end| key < end))
     }
 
-    pub fn count(&self, span: &Span) -> u64 {
+    pub(super) fn count(&self, span: &Span) -> u64 {
         self.spans
             .iter()
             .filter_map(|own| own.within(span))
@@ -112,7 +112,11 @@ impl<V: View> Readable<V> {
     }
 
     /// Visits the rows of a span with the sizes of their pairs. A deleted key has no size.
-    pub fn scan(&self, span: &Span, mut visit: impl FnMut(&[u8], Option<u64>) -> ControlFlow<()>) {
+    pub(super) fn scan(
+        &self,
+        span: &Span,
+        mut visit: impl FnMut(&[u8], Option<u64>) -> ControlFlow<()>,
+    ) {
         for span in self.spans.iter().filter_map(|own| own.within(span)) {
             let mut flow = Continue(());
             self.state.scan(&span.range(), &mut |key, row| {
@@ -130,7 +134,7 @@ impl<V: View> Readable<V> {
 
     /// Visits the entries below a prefix from a key on, until `visit` breaks or twice `rows_max` rows
     /// are read. Returns the key to continue with.
-    pub fn entries(
+    pub(super) fn entries(
         &self,
         prefix: &[u8],
         from: &[u8],
@@ -173,7 +177,7 @@ impl<V: View> Readable<V> {
     }
 
     /// The deepest folder that has all keys of a prefix, or the prefix itself.
-    pub fn common_folder(&self, prefix: &[u8]) -> Vec<u8> {
+    pub(crate) fn common_folder(&self, prefix: &[u8]) -> Vec<u8> {
         let (whole, mut first, mut rows) = (Span::of_prefix(prefix), prefix.to_vec(), 0..ROWS_MAX);
         self.scan(&whole, |key, bytes| {
             bytes.inspect(|_| first = key.to_vec());

@@ -28,12 +28,12 @@ pub(super) struct Freshness {
 }
 
 impl Freshness {
-    pub fn new(election_timeout: Duration) -> Freshness {
+    pub(super) fn new(election_timeout: Duration) -> Freshness {
         Freshness { election_timeout, confirmed: Cell::new(None) }
     }
 
     /// Null if the member has all changes from before this call. Otherwise says why it may be stale.
-    pub async fn check(
+    pub(super) async fn check(
         &self,
         services: &RefCell<EdgeServices>,
         samples: &RefCell<Samples>,

@@ -45,7 +45,7 @@ pub(super) struct Policy {
 
 impl Policy {
     /// `None` if the member serves no console (law 1).
-    pub fn of(config: &Config) -> Option<Policy> {
+    pub(super) fn of(config: &Config) -> Option<Policy> {
         let http = &config.http.listen;
         let is_local = config.listen_client.iter().chain(http).all(MemberUrl::is_loopback);
         let served = if http.is_empty() { &config.listen_client } else { http };
@@ -60,7 +60,7 @@ impl Policy {
     }
 
     /// Refuses a request for a foreign host (law 2).
-    pub fn refusal<B>(&self, request: &Request<B>) -> Option<Reply> {
+    pub(super) fn refusal<B>(&self, request: &Request<B>) -> Option<Reply> {
         let is_plain = Visitor::transport(request) == Transport::Plain;
         is_plain.then(|| self.access.unknown_host(request)).flatten()
     }

@@ -34,7 +34,7 @@ pub(super) struct Viewer {
 }
 
 impl Viewer {
-    pub fn of<B>(request: &Request<B>, services: Rc<RefCell<EdgeServices>>) -> Viewer {
+    pub(super) fn of<B>(request: &Request<B>, services: Rc<RefCell<EdgeServices>>) -> Viewer {
         let visitor = request.extensions().get::<Visitor>().cloned().unwrap_or_default();
         let field = request.headers().get(header::AUTHORIZATION).and_then(|it| it.to_str().ok());
         let token = field.and_then(|field| field.strip_prefix("Bearer ")).map(str::to_owned);
@@ -46,12 +46,12 @@ impl Viewer {
         Viewer { by: Credential::of(metadata), visitor, services }
     }
 
-    pub async fn query(&self, query: Query) -> Result<AnswerBody, Status> {
+    pub(super) async fn query(&self, query: Query) -> Result<AnswerBody, Status> {
         let answer = self.services.borrow_mut().query_as(self.by.clone(), query);
         answer.await.unwrap_or(Err(Rejection::Stopped)).map(|answer| answer.body).map_err(refusal)
     }
 
-    pub async fn log_in(&self, name: &str, password: &str) -> Result<Value, Status> {
+    pub(super) async fn log_in(&self, name: &str, password: &str) -> Result<Value, Status> {
         if self.services.borrow().view().status().leader.is_none() {
             return Err(Status::unavailable(
                 "this member has no leader, and a login needs one. /metrics needs no login",
@@ -67,7 +67,7 @@ impl Viewer {
     }
 
     /// Ends a simple token on all members. No member can end a signed token.
-    pub async fn log_out(&self) -> Result<Value, Status> {
+    pub(super) async fn log_out(&self) -> Result<Value, Status> {
         let token = match &self.by {
             Credential::Token(token) if tokens::assigned_at(&token.0).is_some() => &*token.0,
             _ => return Ok(json!({ "has_ended": false })),
@@ -85,26 +85,26 @@ impl Viewer {
     }
 
     /// Empty while authentication is off.
-    pub fn name(&self) -> Bytes {
+    pub(super) fn name(&self) -> Bytes {
         self.services.borrow_mut().edge().user(&self.by)
     }
 
-    pub fn is_local_or_named(&self) -> bool {
+    pub(crate) fn is_local_or_named(&self) -> bool {
         self.visitor.remote.is_some_and(|remote| remote.ip().to_canonical().is_loopback())
             || !self.name().is_empty()
     }
 
-    pub fn require_root(&self) -> Result<(), Status> {
+    pub(crate) fn require_root(&self) -> Result<(), Status> {
         self.permit(Act::Admin).map_err(refusal)
     }
 
     /// The newest state, whatever the viewer may see of it.
-    pub fn state(&self) -> Snapshot {
+    pub(super) fn state(&self) -> Snapshot {
         self.services.borrow().view().snapshot().clone()
     }
 
     /// The keys with a prefix that the viewer may read.
-    pub fn readable(&self, prefix: &[u8]) -> Result<Readable<Snapshot>, Status> {
+    pub(super) fn readable(&self, prefix: &[u8]) -> Result<Readable<Snapshot>, Status> {
         let (state, whole) = (self.state(), Span::of_prefix(prefix));
         match self.permit(Act::Range(&whole.range())) {
             Ok(()) => return Ok(Readable { state, spans: vec![whole] }),

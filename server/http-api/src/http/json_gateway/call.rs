@@ -34,7 +34,7 @@ const PIPE_BYTES: usize = 64 << 10;
 const WINDOW_BYTES: u32 = 64 << 10;
 
 /// A longer answer is converted and sent in pieces.
-pub const WHOLE_BYTES_MAX: usize = 4 << 20;
+pub(super) const WHOLE_BYTES_MAX: usize = 4 << 20;
 
 /// The bytes before each message: one tells whether it is compressed, and four hold its length.
 const PREFIX_BYTES: usize = 5;
@@ -170,7 +170,7 @@ impl Answers {
 
     /// The length of the next answer, whose bytes the caller must take next. `None` if the call has ended
     /// successfully.
-    pub async fn begin_next(&mut self) -> Result<Option<usize>, Status> {
+    pub(crate) async fn begin_next(&mut self) -> Result<Option<usize>, Status> {
         if let Some(response) = self.response.take() {
             let response = response.await.map_err(|error| broken(&error))?;
             if response.headers().contains_key("grpc-status") {

@@ -14,7 +14,7 @@ use super::memory_budget::{MemoryBudget, SMALL_BYTES};
 /// The bytes of a long answer that are converted at a time.
 const PIECE_BYTES: usize = 256 << 10;
 
-pub async fn read(route: &'static Route, json: Bytes) -> Result<Bytes, Status> {
+pub(super) async fn read(route: &'static Route, json: Bytes) -> Result<Bytes, Status> {
     let size = json.len();
     let message = aside(size, move || to_message(&route.request, &json)).await;
     message.map(Bytes::from).map_err(Status::invalid_argument)
@@ -24,7 +24,7 @@ pub async fn read(route: &'static Route, json: Bytes) -> Result<Bytes, Status> {
 ///
 /// # Errors
 /// The message is malformed, which is an error of this server.
-pub async fn write(route: &'static Route, answer: Answer) -> Result<Bytes, Status> {
+pub(super) async fn write(route: &'static Route, answer: Answer) -> Result<Bytes, Status> {
     let Answer { message, room } = answer;
     let size = message.len();
     let convert = move || {
@@ -47,7 +47,7 @@ pub async fn write(route: &'static Route, answer: Answer) -> Result<Bytes, Statu
 ///
 /// # Errors
 /// The call has failed, or the client has gone.
-pub async fn write_in_pieces(
+pub(crate) async fn write_in_pieces(
     route: &'static Route,
     answers: &mut Answers,
     mut length: usize,
@@ -100,7 +100,7 @@ async fn aside<T: Send + 'static>(size: usize, work: impl FnOnce() -> T + Send +
 }
 
 /// An error in the form of etcd's gateway. Fields with default values are left out.
-pub fn error_json(status: &Status) -> String {
+pub(crate) fn error_json(status: &Status) -> String {
     let mut fields = Vec::new();
     if status.code() != Code::Ok {
         fields.push(format!("\"code\":{}", status.code() as i32));

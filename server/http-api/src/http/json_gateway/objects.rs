@@ -26,13 +26,13 @@ use crate::http::RequestBody;
 const DISCARDED_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Clone, Copy)]
-pub struct Patience {
+pub(super) struct Patience {
     pub sleep: fn(Duration) -> Sleep,
     /// The time that an object may take to arrive.
     pub duration: Duration,
 }
 
-pub enum Source {
+pub(super) enum Source {
     Body(RequestBody),
     Messages(Receiver<Bytes>),
 }
@@ -49,14 +49,14 @@ impl Source {
     }
 }
 
-pub struct Object {
+pub(super) struct Object {
     pub json: Bytes,
     /// The object's share of the gateway's memory budget, to be held as long as the text is needed.
     /// `None` for a small object.
     pub room: Option<OwnedSemaphorePermit>,
 }
 
-pub struct Objects {
+pub(super) struct Objects {
     source: Source,
     buffer: BytesMut,
     scanner: Scanner,
@@ -69,7 +69,7 @@ pub struct Objects {
 
 impl Objects {
     /// The objects in `source`, of at most `bytes_max` each.
-    pub fn new(
+    pub(super) fn new(
         source: Source,
         bytes_max: usize,
         patience: Patience,
@@ -92,7 +92,7 @@ impl Objects {
     ///
     /// # Errors
     /// The text is no object, is too large or too slow, or the client has gone.
-    pub async fn next(&mut self, is_patient: bool) -> Result<Option<Object>, Status> {
+    pub(super) async fn next(&mut self, is_patient: bool) -> Result<Option<Object>, Status> {
         let Patience { sleep, duration } = self.patience;
         let mut timer = (!is_patient).then(|| sleep(duration));
         loop {
@@ -167,7 +167,7 @@ impl Objects {
     /// Reads and drops the rest of the body, up to a limit, because a client that is still sending
     /// does not read the answer. A body of unknown length may never end, so it is only read if its
     /// object was too large.
-    pub async fn discard(mut self) {
+    pub(super) async fn discard(mut self) {
         let is_large = self.buffer.len() > self.bytes_max;
         let Source::Body(mut body) = self.source else { return };
         if body.is_end_stream() || (body.size_hint().exact().is_none() && !is_large) {

@@ -35,12 +35,12 @@ use crate::http::{Body, HangUp};
 const READ_BYTES: usize = 4 << 10;
 
 /// A call that begins once its connection is upgraded to a WebSocket.
-pub struct Socket {
+pub(crate) struct Socket {
     gateway: Rc<Gateway>,
     head: request::Parts,
 }
 
-pub fn is_wanted(fields: &HeaderMap) -> bool {
+pub(crate) fn is_wanted(fields: &HeaderMap) -> bool {
     has_word(fields, &CONNECTION, "upgrade") && has_word(fields, &UPGRADE, "websocket")
 }
 
@@ -51,7 +51,7 @@ fn has_word(fields: &HeaderMap, name: &HeaderName, word: &str) -> bool {
 
 impl Socket {
     /// The response that turns the connection into a WebSocket, and the call for it.
-    pub fn accept<B>(
+    pub(crate) fn accept<B>(
         gateway: Rc<Gateway>,
         request: Request<B>,
     ) -> Result<(Response<Body>, Socket), String> {
@@ -72,7 +72,7 @@ impl Socket {
 
     /// Runs the call until it ends or its client has gone. `first` holds the bytes that were
     /// already read from the connection.
-    pub async fn run<IO: AsyncRead + AsyncWrite + Unpin>(self, io: IO, first: Bytes) {
+    pub(crate) async fn run<IO: AsyncRead + AsyncWrite + Unpin>(self, io: IO, first: Bytes) {
         let Socket { gateway, head } = self;
         let bytes_max = gateway.json_bytes_max;
         let config = WebSocketConfig::default()

@@ -31,7 +31,7 @@ use crate::http::{Body, HangUp};
 /// A line, or the status of the failed call.
 type Line = Result<Bytes, Status>;
 
-pub struct StreamingCall {
+pub(crate) struct StreamingCall {
     run: Option<Pin<Box<dyn Future<Output = ()>>>>,
     lines: Receiver<Line>,
     first: Option<Bytes>,
@@ -49,7 +49,10 @@ impl Stream for StreamingCall {
 
 impl StreamingCall {
     /// `run` makes the call and sends its lines to `lines`.
-    pub fn new(run: Pin<Box<dyn Future<Output = ()>>>, lines: Receiver<Line>) -> StreamingCall {
+    pub(crate) fn new(
+        run: Pin<Box<dyn Future<Output = ()>>>,
+        lines: Receiver<Line>,
+    ) -> StreamingCall {
         StreamingCall { run: Some(run), lines, first: None, is_within_line: false }
     }
 
@@ -57,7 +60,7 @@ impl StreamingCall {
     ///
     /// # Errors
     /// The call has failed before its first line.
-    pub async fn first(&mut self) -> Result<(), Status> {
+    pub(crate) async fn first(&mut self) -> Result<(), Status> {
         self.first = std::future::poll_fn(|cx| self.poll(cx)).await.transpose()?;
         Ok(())
     }
@@ -71,7 +74,7 @@ impl StreamingCall {
         self.lines.poll_recv(cx)
     }
 
-    pub fn poll_line(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
+    pub(crate) fn poll_line(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
         let line = match self.first.take() {
             Some(first) => Some(Ok(first)),
             None => std::task::ready!(self.poll(cx)),
@@ -85,12 +88,12 @@ impl StreamingCall {
 }
 
 /// The line that reports a failed call within a body.
-pub fn last_line(status: &Status) -> String {
+pub(crate) fn last_line(status: &Status) -> String {
     format!("{{\"error\":{}}}\n", error_json(status))
 }
 
 /// Runs a call until it ends or its client has gone.
-pub async fn converse(
+pub(super) async fn converse(
     route: &'static Route,
     call: Call,
     objects: Objects,
@@ -162,7 +165,7 @@ async fn listen(
 }
 
 /// Makes a call with one request and one answer. A long answer is converted while it is sent.
-pub async fn ask_once(
+pub(super) async fn ask_once(
     route: &'static Route,
     call: Call,
     message: Bytes,

@@ -117,7 +117,7 @@ struct Function {
     filename: i64,
 }
 
-pub fn encode(report: Report) -> Vec<u8> {
+pub(super) fn encode(report: Report) -> Vec<u8> {
     let period = 1_000_000_000 / i64::from(report.timing.frequency.max(1));
     let mut writer = Writer::default();
     let [empty, samples, count, cpu, nanoseconds, thread] =

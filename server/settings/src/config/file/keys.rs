@@ -10,7 +10,7 @@ use crate::config::flags;
 use crate::config::flags::{FLAGS, Flag, Support, removed};
 
 #[derive(Clone, Copy, Debug)]
-pub enum Key {
+pub(crate) enum Key {
     Flag(&'static Flag),
     /// The key is this flag's name with the prefix `experimental-`.
     Renamed(&'static Flag),
@@ -31,7 +31,7 @@ pub enum Key {
 }
 
 /// The meaning of a key, in upper or lower case.
-pub fn find(key: &str) -> Key {
+pub(crate) fn find(key: &str) -> Key {
     let key = key.to_ascii_lowercase();
     match key.as_str() {
         CLIENT_COMMON_NAMES => return Key::ClientCommonNames,
@@ -60,19 +60,19 @@ pub fn find(key: &str) -> Key {
 }
 
 /// The key of a flag, if a file can set it.
-pub fn of(flag: &Flag) -> Option<&'static str> {
+pub(crate) fn of(flag: &Flag) -> Option<&'static str> {
     let nested = NESTED.iter().find(|(_, name)| *name == flag.name).map(|(key, _)| *key);
     let own = FLAGS.iter().find(|other| other.name == flag.name && is_key(other));
     nested.or(own.map(|flag| flag.name))
 }
 
-pub fn has_keys_below(key: &str) -> bool {
+pub(crate) fn has_keys_below(key: &str) -> bool {
     let key = format!("{}.", key.to_ascii_lowercase());
     NESTED.iter().any(|(nested, _)| nested.starts_with(&key))
 }
 
 /// The most similar key, if any is similar.
-pub fn nearest(key: &str) -> Option<&'static str> {
+pub(crate) fn nearest(key: &str) -> Option<&'static str> {
     flags::nearest(key, FLAGS.iter().filter_map(of))
 }
 
@@ -84,7 +84,7 @@ fn is_key(flag: &Flag) -> bool {
 }
 
 /// The key with the common names that clients' certificates may have. There is no flag for them.
-pub const CLIENT_COMMON_NAMES: &str = "client-transport-security.allowed-cn";
+pub(crate) const CLIENT_COMMON_NAMES: &str = "client-transport-security.allowed-cn";
 
 /// Flags that no file can set.
 const FLAGS_ALONE: [&str; 4] = ["config-file", "version", "discovery-fallback", "v2-deprecation"];

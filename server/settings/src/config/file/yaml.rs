@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use saphyr_parser::{Event, Parser, ScalarStyle, StrInput};
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Document {
+pub(crate) struct Document {
     /// Its values, in their order.
     pub settings: Vec<Setting>,
     pub repeated: Vec<Repeated>,
@@ -31,7 +31,7 @@ pub struct Document {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub struct Setting {
+pub(crate) struct Setting {
     /// The keys that lead to it, joined by dots.
     pub key: String,
     /// The line of its key, from 1.
@@ -40,7 +40,7 @@ pub struct Setting {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Value {
+pub(crate) enum Value {
     /// `key:`, `key: ~` or `key: null`.
     Nothing,
     /// One value, without its quotes.
@@ -50,7 +50,7 @@ pub enum Value {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub struct Repeated {
+pub(crate) struct Repeated {
     pub key: String,
     /// The line of the earlier value, which is ignored.
     pub first: usize,
@@ -59,7 +59,7 @@ pub struct Repeated {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub struct Flaw {
+pub(crate) struct Flaw {
     /// The line, from 1.
     pub line: usize,
     /// What is wrong, and what to do.
@@ -70,7 +70,7 @@ pub struct Flaw {
 ///
 /// # Errors
 /// The error describes the first part of the text that is not a valid setting.
-pub fn parse(text: &str) -> Result<Document, Flaw> {
+pub(crate) fn parse(text: &str) -> Result<Document, Flaw> {
     parse_strictly(text).or_else(|flaw| parse_strictly(&margins::added(text).ok_or(flaw)?))
 }
 

@@ -2,29 +2,29 @@
 
 use super::{FLAGS, Flag, Support, removed};
 
-pub fn find(name: &str) -> Option<&'static Flag> {
+pub(crate) fn find(name: &str) -> Option<&'static Flag> {
     FLAGS.iter().find(|flag| flag.name == name)
 }
 
 /// The flag that a variable sets, under its present name or with the prefix `experimental-`.
-pub fn set_by(variable: &str) -> Option<&'static Flag> {
+pub(crate) fn set_by(variable: &str) -> Option<&'static Flag> {
     let name = of_variable(variable)?;
     find(&name).or_else(|| removed::renamed(&name))
 }
 
 /// The variable of a flag: `data-dir` has `ETCD_DATA_DIR`.
-pub fn variable(flag: &str) -> String {
+pub(crate) fn variable(flag: &str) -> String {
     format!("ETCD_{}", flag.to_uppercase().replace('-', "_"))
 }
 
 /// The name in a variable: `ETCD_DATA_DIR` has `data-dir`.
-pub fn of_variable(variable: &str) -> Option<String> {
+pub(crate) fn of_variable(variable: &str) -> Option<String> {
     let name = variable.strip_prefix("ETCD_")?;
     let is_one = !name.bytes().any(|byte| byte.is_ascii_lowercase());
     is_one.then(|| name.to_ascii_lowercase().replace('_', "-"))
 }
 
-pub fn nearest_flag(name: &str) -> Option<&'static str> {
+pub(crate) fn nearest_flag(name: &str) -> Option<&'static str> {
     let names = FLAGS.iter().filter(|flag| flag.standing != Support::Ignored).map(|flag| flag.name);
     nearest(name, names.clone()).or_else(|| nearest(name.strip_prefix("experimental-")?, names))
 }

@@ -3,7 +3,7 @@
 use super::{Flag, find};
 
 /// The version of etcd that removed a flag, and what to do instead.
-pub fn removed_in(name: &str) -> Option<(&'static str, &'static str)> {
+pub(crate) fn removed_in(name: &str) -> Option<(&'static str, &'static str)> {
     if name.strip_prefix("experimental-").is_some_and(|gated| GATED.contains(&gated)) {
         return Some(("3.7", "it became a feature gate, see --feature-gates"));
     }
@@ -13,7 +13,7 @@ pub fn removed_in(name: &str) -> Option<(&'static str, &'static str)> {
 
 /// The flag that this name with the prefix `experimental-` stands for: one that lost the prefix in
 /// etcd 3.7, or one of Holdfast's own.
-pub fn renamed(name: &str) -> Option<&'static Flag> {
+pub(crate) fn renamed(name: &str) -> Option<&'static Flag> {
     let flag = find(name.strip_prefix("experimental-")?)?;
     (flag.is_own() || RENAMED.contains(&flag.name)).then_some(flag)
 }

@@ -25,15 +25,15 @@ pub enum ClusterState {
 }
 
 /// Reads a state that [`is_state`] accepts.
-pub fn state(text: &str) -> ClusterState {
+pub(crate) fn state(text: &str) -> ClusterState {
     if text == "existing" { ClusterState::Existing } else { ClusterState::New }
 }
 
-pub fn is_state(text: &str) -> bool {
+pub(crate) fn is_state(text: &str) -> bool {
     matches!(text, "new" | "existing")
 }
 
-pub fn accepted_copy(text: &str) -> Result<Option<u32>, ConfigError> {
+pub(crate) fn accepted_copy(text: &str) -> Result<Option<u32>, ConfigError> {
     let refused = |_| {
         ConfigError::unfit(format!(
             "--accept-copy={text:?} is no code of a copy: start the member without this flag, and take \
@@ -44,7 +44,7 @@ pub fn accepted_copy(text: &str) -> Result<Option<u32>, ConfigError> {
 }
 
 /// Parses the items of `--initial-cluster`. Returns the members sorted by name.
-pub fn parse(parts: &[&str]) -> Result<Vec<InitialMember>, String> {
+pub(crate) fn parse(parts: &[&str]) -> Result<Vec<InitialMember>, String> {
     let mut members: BTreeMap<&str, Vec<MemberUrl>> = BTreeMap::new();
     // Trim each part, because a long list is often broken into lines, which YAML joins with spaces.
     for part in parts.iter().map(|part| part.trim()).filter(|part| !part.is_empty()) {
@@ -73,7 +73,7 @@ pub fn initial_members(text: &str, name: &str) -> Result<Vec<InitialMember>, Str
 }
 
 /// Checks that the list has `name`, and no URL twice.
-pub fn check(members: Vec<InitialMember>, name: &str) -> Result<Vec<InitialMember>, String> {
+pub(crate) fn check(members: Vec<InitialMember>, name: &str) -> Result<Vec<InitialMember>, String> {
     if members.iter().all(|member| member.name != name) {
         return Err(format!(
             "couldn't find local name {name:?} in the initial cluster configuration: \

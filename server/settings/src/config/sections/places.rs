@@ -67,7 +67,7 @@ impl Places {
     }
 
     /// The members that a new cluster starts with, or what is wrong with the list.
-    pub fn initial_cluster(
+    pub(crate) fn initial_cluster(
         &self,
         values: &Values,
         discovery: &Option<Discovery>,
@@ -86,7 +86,7 @@ impl Places {
     }
 
     /// Warns if peers are told a URL that only this machine can reach.
-    pub fn warn(&self, values: &Values, warnings: &mut Vec<String>) {
+    pub(crate) fn warn(&self, values: &Values, warnings: &mut Vec<String>) {
         let everywhere = self.listen_peer.iter().any(|url| url.host() == "0.0.0.0");
         let is_local = self.initial_advertise_peer.iter().all(|url| url.host() == "localhost");
         if everywhere && is_local && values.is_default("initial-advertise-peer-urls") {

@@ -6,7 +6,7 @@
 //! Worked example: `--archive-url` has the prefix `archive-`. A leading `experimental-` does not count.
 
 /// The title of each group, and the prefixes of its flags.
-pub const GROUPS: &[(&str, &str)] = &[
+pub(super) const GROUPS: &[(&str, &str)] = &[
     ("Member", "name data-dir wal-dir config-file version"),
     ("Addresses", "listen- advertise- initial-advertise- socket-"),
     (
@@ -31,7 +31,7 @@ pub const GROUPS: &[(&str, &str)] = &[
 
 const OTHER: &str = "Other";
 
-pub fn title_of(flag: &str) -> &'static str {
+pub(crate) fn title_of(flag: &str) -> &'static str {
     let name = flag.trim_start_matches("experimental-");
     let matches = GROUPS.iter().flat_map(|(title, prefixes)| {
         let fitting = prefixes.split_whitespace().filter(|prefix| name.starts_with(prefix));

@@ -20,20 +20,20 @@ pub(super) struct Place {
 }
 
 impl Place {
-    pub fn new(name: &str) -> Place {
+    pub(super) fn new(name: &str) -> Place {
         let scratch = scratch(name);
         Place { url: scratch.path().join("objects").to_string_lossy().into_owned(), scratch }
     }
 
     /// Starts a member, and waits for its first snapshot.
-    pub async fn member(&self, name: &str) -> Server {
+    pub(super) async fn member(&self, name: &str) -> Server {
         let flags = ["--archive-url", &self.url, "--snapshot-count", "10"];
         let server = Server::start(name, &flags).await;
         self.awaits(1);
         server
     }
 
-    pub fn awaits(&self, revision: u32) {
+    pub(super) fn awaits(&self, revision: u32) {
         await_revision(&["--from", &self.url], revision.into());
     }
 
@@ -52,23 +52,23 @@ impl Place {
         }
     }
 
-    pub fn list(&self) -> String {
+    pub(super) fn list(&self) -> String {
         util(&["snapshot", "list", "--from", &self.url])
     }
 
     /// Makes the archive unavailable: replaces its directory with a file.
-    pub fn leave(&self) {
+    pub(super) fn leave(&self) {
         rename_file(self.url.as_ref(), &self.scratch.path().join("away")).expect("it is ours");
         fs::write(&self.url, "no directory").expect("is written");
     }
 
-    pub fn come_back(&self) {
+    pub(super) fn come_back(&self) {
         fs::remove_file(&self.url).expect("it is ours");
         rename_file(&self.scratch.path().join("away"), self.url.as_ref()).expect("it is ours");
     }
 
     /// A folder of the first timeline.
-    pub fn folder(&self, name: &str) -> PathBuf {
+    pub(super) fn folder(&self, name: &str) -> PathBuf {
         let mut clusters = fs::read_dir(&self.url).expect("it is there");
         clusters.next().expect("there is one").expect("is read").path().join(name)
     }

@@ -3,17 +3,17 @@
 use holdfast_jepsen::harness::etcd::gateway::{Gateway, base64, list};
 use serde_json::{Map, Value, json};
 
-pub const USERS: [&str; 3] = ["ann", "bob", "cy"];
-pub const PASSWORDS: [&str; 2] = ["one", "two"];
-pub const KEYS: [&str; 5] = ["a", "a1", "b", "b1", "c"];
+pub(super) const USERS: [&str; 3] = ["ann", "bob", "cy"];
+pub(super) const PASSWORDS: [&str; 2] = ["one", "two"];
+pub(super) const KEYS: [&str; 5] = ["a", "a1", "b", "b1", "c"];
 
 /// Keys and ends of ranges. Many begin with the same key, because etcd then keeps several
 /// permissions for one range.
-pub const RANGES: [(&str, &str); 6] =
+pub(super) const RANGES: [(&str, &str); 6] =
     [("a", ""), ("a", "b"), ("a", "b"), ("a", "c"), ("b", "c"), ("b1", "\0")];
 
 /// Keys at all revisions up to `last`, leases, users and their rights, each under a name.
-pub fn all(root: &Gateway, last: u64) -> Value {
+pub(super) fn all(root: &Gateway, last: u64) -> Value {
     let ask = |path: &str, request: Value| {
         root.call(path, request).unwrap_or_else(|error| panic!("{path}: {error}"))
     };
@@ -51,7 +51,7 @@ pub fn all(root: &Gateway, last: u64) -> Value {
 }
 
 /// The ids, names, peer URLs and votes of all members.
-pub fn members(root: &Gateway) -> Vec<Value> {
+pub(super) fn members(root: &Gateway) -> Vec<Value> {
     let answer = root.call("cluster/member/list", json!({})).expect("members are listed");
     let fields = |member: &Value| -> Value {
         ["ID", "name", "peerURLs", "isLearner"]
@@ -63,7 +63,7 @@ pub fn members(root: &Gateway) -> Vec<Value> {
 }
 
 /// The number of keys in etcd's v2 API.
-pub fn v2_keys(etcd: &Gateway) -> u64 {
+pub(super) fn v2_keys(etcd: &Gateway) -> u64 {
     fn count(node: &Value) -> u64 {
         if node["dir"] == true { list(&node["nodes"]).iter().map(count).sum() } else { 1 }
     }
@@ -99,6 +99,6 @@ fn sorted(mut values: Vec<Value>) -> Vec<Value> {
 }
 
 /// The gateway writes numbers of 64 bits as text.
-pub fn number(value: &Value) -> u64 {
+pub(super) fn number(value: &Value) -> u64 {
     value.as_str().and_then(|text| text.parse().ok()).expect("it is a number")
 }

@@ -29,7 +29,7 @@ struct History {
     early_database: Vec<u8>,
 }
 
-pub fn run(trial: &Trial) -> Case {
+pub(super) fn run(trial: &Trial) -> Case {
     let mut dice = Dice::new(trial.seed);
     let flags = [
         format!("--snapshot-count={}", pick(&mut dice, &[10, 40, 100_000])),

@@ -12,13 +12,13 @@ use prost::Message as _;
 use serde_json::{Value, json};
 
 /// The ids have fewer than 16 digits, and etcd writes them without leading zeros.
-pub const LEADER: u64 = 0xe1;
-pub const SHADOW: u64 = 0xf1;
-pub const HEADERS: &str = "x-etcd-cluster-id: c1\r\nx-server-version: 3.7.1\r\n";
+pub(super) const LEADER: u64 = 0xe1;
+pub(super) const SHADOW: u64 = 0xf1;
+pub(super) const HEADERS: &str = "x-etcd-cluster-id: c1\r\nx-server-version: 3.7.1\r\n";
 
 /// The state of the mock leader, through which a test scripts it.
 #[derive(Default)]
-pub struct State {
+pub(super) struct State {
     pub members: Value,
     pub release: &'static str,
     /// The hashes from revision 1 on. Other revisions are answered with an error.
@@ -32,14 +32,14 @@ pub struct State {
 }
 
 #[derive(Clone)]
-pub struct Leader(Arc<Mutex<State>>);
+pub(super) struct Leader(Arc<Mutex<State>>);
 
 impl State {
-    pub fn append(&mut self, kind: i32, data: Vec<u8>) {
+    pub(super) fn append(&mut self, kind: i32, data: Vec<u8>) {
         self.log.push(Entry { kind, term: 1, index: self.log.len() as u64 + 1, data: data.into() });
     }
 
-    pub fn change(&mut self, kind: i32, member: u64, context: &Value) {
+    pub(super) fn change(&mut self, kind: i32, member: u64, context: &Value) {
         let change = ConfChange { id: 0, kind, member, context: context.to_string().into() };
         self.append(raftpb::CONF_CHANGE, change.encode_to_vec());
     }
@@ -95,7 +95,7 @@ impl State {
 }
 
 impl Leader {
-    pub fn start(port: u16) -> Leader {
+    pub(super) fn start(port: u16) -> Leader {
         // Retry the bind. The harness has just probed this port, and a process that another test is
         // starting may still have a copy of that socket.
         let attempt = |_| {
@@ -114,7 +114,7 @@ impl Leader {
         leader
     }
 
-    pub fn state(&self) -> MutexGuard<'_, State> {
+    pub(super) fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().expect("no thread has panicked")
     }
 

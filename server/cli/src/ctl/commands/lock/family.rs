@@ -23,7 +23,7 @@ use crate::ctl::complain;
 
 const CHECK_EVERY: Duration = Duration::from_millis(10);
 
-pub struct Family {
+pub(super) struct Family {
     child: Pid,
     status: Option<ExitStatus>,
     /// Descendants from before the child's start, such as the `tee` of `exec ctl … > >(tee log)`.
@@ -31,7 +31,7 @@ pub struct Family {
 }
 
 impl Family {
-    pub fn start(command: &mut Command) -> io::Result<Family> {
+    pub(super) fn start(command: &mut Command) -> io::Result<Family> {
         // The `/proc` of another pid namespace would name the wrong processes.
         let own = std::process::id().to_string();
         if !fs::read_link("/proc/self").is_ok_and(|link| link == Path::new(&own)) {
@@ -44,7 +44,7 @@ impl Family {
     }
 
     /// The child's status, if it has ended. Also reaps the orphans that have ended.
-    pub fn status(&mut self) -> Option<ExitStatus> {
+    pub(super) fn status(&mut self) -> Option<ExitStatus> {
         while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
             if pid == self.child {
                 self.status.get_or_insert(ExitStatus::from_raw(status.as_raw()));
@@ -54,7 +54,7 @@ impl Family {
     }
 
     /// Blocks until the child has ended. Fails if this process ignores SIGCHLD.
-    pub fn wait(&mut self) -> io::Result<ExitStatus> {
+    pub(super) fn wait(&mut self) -> io::Result<ExitStatus> {
         loop {
             match self.status() {
                 Some(status) => return Ok(status),
@@ -66,14 +66,14 @@ impl Family {
     }
 
     /// Continues the child, in case somebody has stopped it.
-    pub fn wake(&mut self) {
+    pub(super) fn wake(&mut self) {
         if self.status().is_none() {
             _ = kill_process(self.child, Signal::CONT);
         }
     }
 
     /// Sends SIGTERM to all processes, and SIGKILL after `grace`. Blocks until they have ended.
-    pub fn end(&mut self, grace: Duration) {
+    pub(super) fn end(&mut self, grace: Duration) {
         let (kill_at, mut first) = (Instant::now() + grace, Some(Signal::TERM));
         loop {
             self.status();

@@ -42,7 +42,7 @@ use crate::ctl::{complain, exec};
 
 /// The only argument of the guard. Its command line names neither `ctl` nor the command, so a `pkill`
 /// for one of them spares it.
-pub const ARGUMENT: &str = "lock-guard";
+pub(crate) const ARGUMENT: &str = "lock-guard";
 
 /// How often the guard reads the clock. Timers stand still while the machine is suspended.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
@@ -56,7 +56,7 @@ pub(super) struct Guard {
 }
 
 impl Guard {
-    pub async fn start(
+    pub(super) async fn start(
         words: &[Vec<u8>],
         variables: &[(&str, Vec<u8>)],
         keeper: &Keeper,
@@ -75,24 +75,24 @@ impl Guard {
     }
 
     /// Tells the guard of a renewal. If that fails, the earlier deadline stays.
-    pub fn extend(&self, keeper: &Keeper) {
+    pub(super) fn extend(&self, keeper: &Keeper) {
         _ = self.socket.try_write(&deadline(keeper).to_be_bytes());
     }
 
     /// Waits until the command ends. Returns whether the deadline is the cause.
-    pub async fn ending(&mut self) -> bool {
+    pub(super) async fn ending(&mut self) -> bool {
         let is_late = self.socket.read_u8().await;
         self.has_reported = true;
         is_late.is_ok_and(|is_late| is_late == 1)
     }
 
-    pub async fn stop(&mut self) {
+    pub(super) async fn stop(&mut self) {
         _ = self.socket.shutdown().await;
         self.family.wake();
     }
 
     /// Waits until the guard has ended, and returns the result of the command.
-    pub async fn outcome(mut self) -> Result<(), Exit> {
+    pub(super) async fn outcome(mut self) -> Result<(), Exit> {
         if !self.has_reported {
             self.ending().await;
         }

@@ -25,13 +25,13 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    pub fn start() -> Progress {
+    pub(super) fn start() -> Progress {
         let is_terminal = std::io::stderr().is_terminal();
         Progress { is_terminal, start: Instant::now(), drawn: None, received: 0, total: 0 }
     }
 
     /// Records how many bytes have arrived, and how many the server has still to send.
-    pub fn update(&mut self, received: u64, remaining: u64) {
+    pub(super) fn update(&mut self, received: u64, remaining: u64) {
         (self.received, self.total) = (received, received.saturating_add(remaining));
         if self.is_terminal && self.drawn.is_none_or(|at| at.elapsed() >= BETWEEN_DRAWS) {
             self.drawn = Some(Instant::now());

@@ -24,7 +24,7 @@ pub(crate) struct MemberOperand {
 
 impl MemberOperand {
     /// Reads the operand. `parse` is etcdctl's check, which accepts only a hexadecimal id.
-    pub fn of(
+    pub(crate) fn of(
         operands: &[Vec<u8>],
         parse: impl Fn(&[Vec<u8>]) -> Result<u64, Exit>,
     ) -> Result<MemberOperand, Exit> {
@@ -39,7 +39,7 @@ impl MemberOperand {
     }
 
     /// Asks the cluster for the member's id.
-    pub async fn id(self, client: &Client) -> Result<u64, Exit> {
+    pub(crate) async fn id(self, client: &Client) -> Result<u64, Exit> {
         let list = async |linearizable| {
             let request = pb::MemberListRequest { linearizable };
             client.ask(&method::MEMBER_LIST, &request).await.map(|list| list.members)

@@ -92,7 +92,7 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    pub async fn survey(client: &Client) -> Result<Cluster, Exit> {
+    pub(super) async fn survey(client: &Client) -> Result<Cluster, Exit> {
         let mut members = list(client).await?;
         members.sort_by(|a, b| (a.is_learner, &a.name).cmp(&(b.is_learner, &b.name)));
         let (client, mut answers) = first_statuses(client, &members).await?;
@@ -149,7 +149,7 @@ impl Cluster {
     }
 
     /// The next step from the planner. Also refuses in three cases that the planner cannot see.
-    pub fn step(&self, goal: Program, chosen: Option<MemberId>) -> Result<Step, String> {
+    pub(super) fn step(&self, goal: Program, chosen: Option<MemberId>) -> Result<Step, String> {
         let mut members = self.survey.members.iter().zip(&self.members);
         let mislabelled =
             members.clone().find(|(seen, listed)| seen.is_learner && !listed.is_learner);
@@ -181,12 +181,12 @@ impl Cluster {
         }
     }
 
-    pub fn find(&self, word: &str) -> Result<MemberId, String> {
+    pub(super) fn find(&self, word: &str) -> Result<MemberId, String> {
         let found = operand::find(&self.members, word)?;
         found.map(|member| MemberId(member.id)).ok_or_else(|| operand::unknown(&self.members, word))
     }
 
-    pub fn learner_at(&self, urls: &[String]) -> Option<MemberId> {
+    pub(crate) fn learner_at(&self, urls: &[String]) -> Option<MemberId> {
         let found = self
             .members
             .iter()
@@ -197,14 +197,14 @@ impl Cluster {
     /// Whether the member may be removed only if the operator names it. This holds for a learner
     /// that may be an etcd, because it may have another purpose, or still be loading its data
     /// during `takeover back`.
-    pub fn must_be_named(&self, id: MemberId, goal: Program) -> bool {
+    pub(crate) fn must_be_named(&self, id: MemberId, goal: Program) -> bool {
         let (members, is_own) =
             (&self.survey.members, |it: &Seen| it.program() == Some(Program::Holdfast));
         members.iter().any(|it| it.id == id && it.is_learner && !is_own(it))
             && (goal == Program::Holdfast || members.iter().any(is_own))
     }
 
-    pub fn endpoints(&self) -> Vec<String> {
+    pub(super) fn endpoints(&self) -> Vec<String> {
         self.members
             .iter()
             .filter(|it| !it.is_learner)
@@ -214,11 +214,11 @@ impl Cluster {
 
     /// A client that uses all voters as endpoints, because a step may remove the only endpoint that
     /// the operator has named.
-    pub fn client_of_voters(&self, client: &Client) -> Result<Client, Exit> {
+    pub(crate) fn client_of_voters(&self, client: &Client) -> Result<Client, Exit> {
         client_at(client, self.endpoints())
     }
 
-    pub fn client_of(&self, client: &Client, id: MemberId) -> Result<Client, Exit> {
+    pub(crate) fn client_of(&self, client: &Client, id: MemberId) -> Result<Client, Exit> {
         client_at(
             client,
             self.members
@@ -231,7 +231,7 @@ impl Cluster {
 
     /// Checks that all members have the same hash of their keys. They are compared with each other,
     /// because no etcd is left as a reference.
-    pub async fn compare_hashes(&self, client: &Client) -> Result<(), Exit> {
+    pub(super) async fn compare_hashes(&self, client: &Client) -> Result<(), Exit> {
         let (mut asked, revision) = (JoinSet::new(), self.revision);
         for member in &self.survey.members {
             let client = self.client_of(client, member.id)?.until(Instant::now() + HASH_PATIENCE);
@@ -260,7 +260,7 @@ impl Cluster {
 }
 
 fn client_at(client: &Client, endpoints: Vec<String>) -> Result<Client, Exit> {
-    Client::new(Settings { endpoints, ..client.settings.from_now() })
+    Client::new(Settings { endpoints, ..client.settings.with_new_deadline() })
 }
 
 /// Lists the members. Tries each endpoint, because a learner or a removed member cannot answer.

@@ -22,7 +22,7 @@ impl Drop for Saved {
 }
 
 /// Waits for the key `q`. Never returns if the command cannot read the terminal.
-pub async fn until_quit() {
+pub(crate) async fn until_quit() {
     if read_keys().await.is_none() {
         std::future::pending().await
     }

@@ -16,7 +16,7 @@ const LIST: method::MemberListRequest = method::MemberListRequest { linearizable
 /// The longest wait for a member that the user has not named.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-pub struct Target {
+pub(super) struct Target {
     pub name: String,
     pub client: Result<Client, String>,
     /// For a member that the user has not named: the id that it must report, because its URLs may
@@ -28,7 +28,7 @@ pub struct Target {
 
 impl Target {
     fn new(name: String, endpoints: Vec<String>, settings: &Settings) -> Result<Target, Exit> {
-        let client = Ok(Client::new(Settings { endpoints, ..settings.from_now() })?);
+        let client = Ok(Client::new(Settings { endpoints, ..settings.with_new_deadline() })?);
         Ok(Target { name, client, expected: None, is_optional: false })
     }
 
@@ -37,14 +37,14 @@ impl Target {
             (settings.as_secure(member.client_ur_ls), settings.time.min(PATIENCE));
         let client = match endpoints.is_empty() {
             true => Err("it has no usable client URL".to_owned()),
-            false => Client::new(Settings { endpoints, time, ..settings.from_now() })
+            false => Client::new(Settings { endpoints, time, ..settings.with_new_deadline() })
                 .map_err(|exit| exit.sentence().to_owned()),
         };
         Target { name: member.name, client, expected: Some(member.id), is_optional: true }
     }
 }
 
-pub fn endpoints(settings: &Settings) -> Result<Vec<Target>, Exit> {
+pub(super) fn endpoints(settings: &Settings) -> Result<Vec<Target>, Exit> {
     settings
         .endpoints
         .iter()
@@ -53,14 +53,14 @@ pub fn endpoints(settings: &Settings) -> Result<Vec<Target>, Exit> {
 }
 
 /// All members, at their client URLs.
-pub async fn advertised(settings: &Settings) -> Result<Vec<Target>, Exit> {
-    let list = Client::new(settings.from_now())?.ask(&method::MEMBER_LIST, &LIST).await?;
+pub(super) async fn advertised(settings: &Settings) -> Result<Vec<Target>, Exit> {
+    let list = Client::new(settings.with_new_deadline())?.ask(&method::MEMBER_LIST, &LIST).await?;
     let started = list.members.into_iter().filter(has_started);
     started.map(|member| Target::new(member.name, member.client_ur_ls, settings)).collect()
 }
 
 /// The members at `--endpoints`, followed by all other members at their client URLs.
-pub async fn endpoints_and_others(settings: &Settings) -> Result<Vec<Target>, Exit> {
+pub(crate) async fn endpoints_and_others(settings: &Settings) -> Result<Vec<Target>, Exit> {
     let mut targets = endpoints(settings)?;
     let list =
         |client: Client| tokio::spawn(async move { client.ask(&method::MEMBER_LIST, &LIST).await });

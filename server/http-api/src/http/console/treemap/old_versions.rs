@@ -37,7 +37,7 @@ pub(super) struct OldVersions {
 }
 
 impl OldVersions {
-    pub fn of(keys: &Readable<impl View>) -> OldVersions {
+    pub(super) fn of(keys: &Readable<impl View>) -> OldVersions {
         let (mark, began, mut old) = (keys.state.mark(), Instant::now(), OldVersions::default());
         let all = machine::old_bytes(&keys.state);
         if all == 0 || keys.spans.is_empty() {
@@ -77,7 +77,7 @@ impl OldVersions {
         old
     }
 
-    pub fn below(&self, prefix: &[u8]) -> impl Iterator<Item = (&Vec<u8>, &u64)> {
+    pub(super) fn below(&self, prefix: &[u8]) -> impl Iterator<Item = (&Vec<u8>, &u64)> {
         self.bytes.range(prefix.to_vec()..).take_while(move |(key, _)| key.starts_with(prefix))
     }
 
