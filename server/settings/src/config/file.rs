@@ -220,7 +220,10 @@ impl FileSettings {
             let Some(text) = text_of(flag, &setting.value)? else { return Ok(()) };
             self.values.push((flag, text));
         }
-        self.lines.insert(flag.name, setting.line);
+        if let Some(line) = self.lines.insert(flag.name, setting.line).filter(|_| flag.is_own()) {
+            let warning = format!("{} replaces the same setting in line {line}", setting.key);
+            self.warnings_by_line.push((setting.line, warning));
+        }
         Ok(())
     }
 

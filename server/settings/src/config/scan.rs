@@ -120,7 +120,7 @@ fn split(arg: &str) -> Result<Option<(&str, Option<&str>)>, ConfigError> {
     }))
 }
 
-/// The flag with this name, or with this name behind `experimental-`, which manifests still use.
+/// The flag with this name, or with this old name from etcd 3.6, which manifests still use.
 fn known(name: &str, warnings: &mut Vec<String>) -> Result<&'static Flag, ConfigError> {
     if let Some(flag) = flags::find(name) {
         return Ok(flag);
@@ -320,7 +320,15 @@ impl Values {
                 Some(flag) => used.push((flag, variable, value)),
             }
         }
-        for (flag, variable, value) in used {
+        for &(flag, variable, value) in &used {
+            let differs = |other: &&(&Flag, _, _)| {
+                other.0.name == flag.name && other.1 != variable && other.2 != value
+            };
+            if let Some((_, other, _)) = used.iter().find(differs) {
+                let message =
+                    format!("{variable} and {other} are one setting, and differ: unset one");
+                return Err(ConfigError::unfit(message));
+            }
             let value = unsigned(flag, value);
             check(flag, value).map_err(|error| invalid(variable, value, &error))?;
             self.set(flag, value);
@@ -331,8 +339,8 @@ impl Values {
         Ok(())
     }
 
-    /// Reads a variable with the prefix `EXPERIMENTAL_`. etcd 3.7 ignores such a variable, so a bad
-    /// value only causes a warning.
+    /// Reads a variable that has its old name from etcd 3.6. etcd 3.7 ignores such a variable, so a
+    /// bad value only causes a warning.
     fn take_old(&mut self, flag: &'static Flag, variable: &str, value: &str) {
         let new = flags::variable(flag.name);
         let why = match check(flag, value) {

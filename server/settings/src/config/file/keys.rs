@@ -12,7 +12,7 @@ use crate::config::flags::{FLAGS, Flag, Support, removed};
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Key {
     Flag(&'static Flag),
-    /// The key is this flag's name with the prefix `experimental-`.
+    /// The key is the name that this flag had in etcd 3.6.
     Renamed(&'static Flag),
     /// The common names that clients' certificates may have. There is no flag for them.
     ClientCommonNames,

@@ -1,15 +1,17 @@
 //! Finds a flag by its name, its variable, or a misspelling.
 
-use super::{FLAGS, Flag, Support, removed};
+use super::{FLAGS, Flag, Support};
 
+/// Holdfast's own flags also have the prefix `experimental-`. Unlike etcd's old names, these are
+/// checked like the plain ones, because an ignored value such as a retention may lose data.
 pub(crate) fn find(name: &str) -> Option<&'static Flag> {
-    FLAGS.iter().find(|flag| flag.name == name)
+    let named = |name: &str| FLAGS.iter().find(|flag| flag.name == name);
+    named(name).or_else(|| named(name.strip_prefix("experimental-")?).filter(|flag| flag.is_own()))
 }
 
-/// The flag that a variable sets, under its present name or with the prefix `experimental-`.
+/// The flag that a variable sets.
 pub(crate) fn set_by(variable: &str) -> Option<&'static Flag> {
-    let name = of_variable(variable)?;
-    find(&name).or_else(|| removed::renamed(&name))
+    find(&of_variable(variable)?)
 }
 
 /// The variable of a flag: `data-dir` has `ETCD_DATA_DIR`.

@@ -11,11 +11,10 @@ pub(crate) fn removed_in(name: &str) -> Option<(&'static str, &'static str)> {
     Some((version, "remove it"))
 }
 
-/// The flag that this name with the prefix `experimental-` stands for: one that lost the prefix in
-/// etcd 3.7, or one of Holdfast's own.
+/// The flag that had this name before etcd 3.7 dropped its prefix `experimental-`.
 pub(crate) fn renamed(name: &str) -> Option<&'static Flag> {
     let flag = find(name.strip_prefix("experimental-")?)?;
-    (flag.is_own() || RENAMED.contains(&flag.name)).then_some(flag)
+    RENAMED.contains(&flag.name).then_some(flag)
 }
 
 /// etcd's flags that lost the prefix `experimental-`.

@@ -1,7 +1,7 @@
 //! Holdfast's own flags work with and without the prefix `experimental-`.
 
 use crate::config::flags::variable;
-use crate::config::{Command, Config, Machine, is_setting};
+use crate::config::{Command, Config, Machine};
 
 const SETTINGS: [(&str, &str); 12] = [
     ("answer-memory-bytes", "64MiB"),
@@ -28,11 +28,11 @@ fn configurations(prefix: &str) -> [String; 3] {
     let sources =
         [(&flags[..], &[][..]), (&[], &variables), (&["--config-file=a".to_owned()], &[])];
     sources.map(|(args, env)| match Config::parse_on(args, env, &machine) {
-        Ok(Command::Run(mut config)) => {
+        Ok(Command::Run(config)) => {
             assert_eq!((config.edge_threads, config.limits.auto_replace), (Some(3), true));
-            let all = config.warnings.len();
-            config.warnings.retain(|line| !line.ends_with("and is read as that"));
-            assert_eq!(all - config.warnings.len(), if prefix.is_empty() { 0 } else { 12 });
+            assert!(
+                config.warnings.iter().all(|line| !line.to_lowercase().contains("experimental"))
+            );
             format!("{config:?}")
         }
         other => panic!("{other:?}"),
@@ -45,21 +45,32 @@ fn flags_work_alike_with_and_without_the_experimental_prefix() {
 }
 
 #[test]
-fn the_plain_name_counts_if_both_are_given_and_the_other_gets_a_warning() {
-    let read = |_: &_| Ok("edge-threads: 2\nexperimental-edge-threads: 1\n".into());
+fn two_variables_of_one_flag_must_agree() {
+    let parse = |second: &str| {
+        let env = [("ETCD_ARCHIVE_URL", "/a"), ("ETCD_EXPERIMENTAL_ARCHIVE_URL", second)];
+        Config::parse(&[], &env.map(|(name, value)| (name.to_owned(), value.to_owned())))
+    };
+    assert!(parse("/a").is_ok());
+    assert!(parse("/b").expect_err("they differ").message.contains("are one setting"));
+}
+
+#[test]
+fn the_later_of_two_keys_counts_with_a_warning() {
+    let read = |_: &_| Ok("experimental-edge-threads: 1\nedge-threads: 2\n".into());
     let machine = Machine { read: &read, host: &|| Err(String::new()) };
-    let env = [("ETCD_EDGE_THREADS", "2"), ("ETCD_EXPERIMENTAL_EDGE_THREADS", "1")];
-    let env = env.map(|(name, value)| (name.to_owned(), value.to_owned()));
-    for (args, env) in [(&["--config-file=a".to_owned()][..], &[][..]), (&[], &env)] {
-        let parsed = Config::parse_on(args, env, &machine);
-        let Ok(Command::Run(config)) = parsed else { panic!("{parsed:?}") };
-        assert_eq!(config.edge_threads, Some(2));
-        assert!(config.warnings.iter().any(|line| line.contains("no effect")), "{config:?}");
-    }
+    let parsed = Config::parse_on(&["--config-file=a".to_owned()], &[], &machine);
+    let Ok(Command::Run(config)) = parsed else { panic!("{parsed:?}") };
+    assert_eq!(config.edge_threads, Some(2));
+    assert!(config.warnings.iter().any(|line| line.contains("the same setting in line 1")));
+}
+
+#[test]
+fn a_bad_value_behind_the_prefix_refuses_the_start() {
+    let variable = ("ETCD_EXPERIMENTAL_ARCHIVE_RETENTION".to_owned(), "365d".to_owned());
+    assert!(Config::parse(&[], &[variable]).is_err_and(|error| error.message.contains("365d")));
 }
 
 #[test]
 fn other_flags_do_not_take_the_prefix() {
     assert!(Config::parse(&["--experimental-name=a".to_owned()], &[]).is_err());
-    assert!(is_setting("ETCD_EXPERIMENTAL_ARCHIVE_URL") && !is_setting("ETCD_EXPERIMENTAL_NAME"));
 }
