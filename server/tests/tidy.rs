@@ -31,7 +31,7 @@ const EDGES: &[(&str, &str)] = &[
     ("net/http", "core"),
     ("server/fault-relay", "core net"),
     ("server/kubernetes-yaml", ""),
-    ("server/member", "archive bolt border core etcdfile net storage tls"),
+    ("server/member", "archive bolt etcd-peer core etcdfile net storage tls"),
     ("server/settings", "archive core http jepsen member net storage tls"),
     ("server/telemetry", "core member net settings storage tls"),
     // The next three packages do not depend on each other, so they build in parallel.
@@ -39,31 +39,37 @@ const EDGES: &[(&str, &str)] = &[
         "server/datadir",
         "archive bolt client core etcdfile http jepsen member net settings storage tls",
     ),
-    ("server/takeover", "border client core etcdfile http member net settings storage tls"),
-    ("server/http-api", "archive core http kubernetes member net settings storage telemetry tls"),
+    ("server/takeover", "etcd-peer client core etcdfile http member net settings storage tls"),
+    (
+        "server/http-api",
+        "archive core http kubernetes-yaml member net settings storage telemetry tls",
+    ),
     (
         "server/host",
-        "archive border client core http member net pages recovery settings storage takeover telemetry tls",
+        "archive etcd-peer client core http member net http-api datadir settings storage takeover telemetry tls",
     ),
     (
         "server/cli",
-        "archive bolt border client core etcdfile host http kubernetes member net pages recovery settings storage telemetry tls",
+        "archive bolt etcd-peer client core etcdfile host http kubernetes-yaml member net http-api datadir settings storage telemetry tls",
     ),
     (
         "server",
-        "archive border cli client core etcdfile faults host jepsen member net settings storage telemetry tls",
+        "archive etcd-peer cli client core etcdfile fault-relay host jepsen member net settings storage telemetry tls",
     ),
-    ("sim", "archive border core etcdfile member model net report sim-common storage"),
+    ("sim", "archive etcd-peer core etcdfile member model net report sim-common storage"),
     ("sim/common", "core storage"),
     ("sim/host", "archive core host member net settings sim-common storage tls"),
-    ("sim/kit", "client core faults host member net report server sim-common sim-host storage"),
+    (
+        "sim/kit",
+        "client core fault-relay host member net report server sim-common sim-host storage",
+    ),
     ("sim/madsim", "archive core host member net settings sim sim-host storage"),
     ("sim/model", "core"),
     ("sim/planted", ""),
     ("sim/report", ""),
     (
         "fuzz",
-        "archive bolt border core etcdfile kubernetes member model net recovery sim storage tls",
+        "archive bolt etcd-peer core etcdfile kubernetes-yaml member model net datadir sim storage tls",
     ),
     // Its tests run the corpus.
     ("fuzz/run", "core fuzz storage"),
@@ -76,7 +82,7 @@ const FOLDER_ENTRIES_MAX: usize = 18;
 const FILE_LINES_MAX: usize = 800;
 const FUNCTION_LINES_MAX: usize = 70;
 const FILE_BYTES_MAX: u64 = 256 << 10;
-const UNTYPED_RESULTS_MAX: usize = 217;
+const UNTYPED_RESULTS_MAX: usize = 194;
 
 fn root() -> PathBuf {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));

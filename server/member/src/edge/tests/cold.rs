@@ -48,7 +48,9 @@ impl Disk for NotingDisk {
 
 fn large_put(number: usize) -> Put {
     let Op::Put(small) = put(number) else { unreachable!("it is a put") };
-    Put { value: vec![7; 10_000].into(), ..small }
+    // Random bytes keep their size on the disk.
+    let mut rng = holdfast_core::support::rng::Rng::new(number as u64);
+    Put { value: (0..10_000).map(|_| rng.next() as u8).collect(), ..small }
 }
 
 /// An edge whose 500 values are on the disk only, each in a block of its own.
