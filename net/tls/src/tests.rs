@@ -334,7 +334,7 @@ fn a_key_for_tokens_is_read_from_a_certificate_with_damaged_extensions() {
     let spec = forge::Spec::holder().with(forge::Extension::new(forge::NAMES, vec![0x30]));
     let der = spec.sign(&spec.subject("a"), &spec.subject("a"), &spec.key);
     assert!(Names::of(&der).is_err());
-    let key = keys::PublicKey::for_scheme(&der, keys::Scheme::EcdsaFixed(keys::Hash::Sha256));
+    let key = keys::PublicKey::for_scheme(&der, keys::Scheme::EcdsaFixed(keys::Hash::Sha384));
     assert_eq!(key.as_ref(), Some(forge::loaded(&spec.key).public()));
 }
 

@@ -18,12 +18,16 @@ const STRIDE: usize = 16 << 10;
 
 fn checkpointed(seed: u64) -> Rig {
     let rng = &mut Rng::new(seed);
-    // The options of this seed allow many change files.
-    let mut rig = Rig::empty(1, 14 + 84 * seed);
+    // The default sizes allow no change file beside so few pages.
+    let mut rig = Rig::empty(1, 3);
     for round in 0..80 {
         rig.absorb(rng);
         if round % 20 == 19 {
             rig.checkpoint();
+        }
+        if round == 19 {
+            // The options of this seed allow many change files.
+            rig.reopen(14 + 84 * seed);
         }
     }
     rig
@@ -117,7 +121,10 @@ fn a_reread_block_counts_as_intact_only_if_it_is_intact_on_the_medium() {
 #[test]
 fn a_scan_ends_where_the_damage_begins() {
     let rig = checkpointed(3);
-    let file = rig.disk.find(".values");
+    // The middle of a small file may be its footer.
+    let files = rig.disk.names().into_iter().filter(|name| name.ends_with(".values"));
+    let file = files.map(|name| FileName(name.into())).max_by_key(|file| rig.disk.len(file));
+    let file = file.expect("there are values");
     let disk = rig.disk.copy();
     disk.damage(&file, |bytes| {
         let middle = bytes.len() / 2;

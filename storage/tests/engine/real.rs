@@ -48,5 +48,9 @@ fn a_real_directory_keeps_the_state() {
     );
     model.assert_equal(&Engine::open(disk.clone(), identity(1), options(2)).expect("it opens"));
     let files = disk.list("data").expect("the folder is there");
-    assert_eq!(files.len(), 3 + 4, "superblock, manifest, pages and four value files: {files:?}");
+    assert_eq!(
+        files.len(),
+        3 + 3 + 4,
+        "superblock, manifest, pages, changes and values: {files:?}"
+    );
 }

@@ -322,7 +322,8 @@ fn a_value_file_that_is_not_sent_stays_while_the_receiver_reclaims() {
         while pair.chunks < 2 {
             pair.step(rng);
         }
-        for _ in 0..50 {
+        // A receiver whose log overtakes the snapshot gives it up. A batch has up to three entries.
+        while pair.rigs[1].model.mark.applied.index.0 + 3 < pair.meta().at.index.0 {
             pair.rigs[1].absorb(rng);
         }
         pair.rigs[1].save(Reclaim::SparseFiles);
