@@ -31,6 +31,7 @@ use crate::traffic::{Traffic, TrafficHandler};
 use archive::SimArchive;
 use liveness::{Liveness, LivenessHandler};
 use report::Report;
+use scenario::runs;
 
 pub(crate) mod archive;
 mod boot;
@@ -78,33 +79,9 @@ pub fn run_with(options: RunOptions, prepare: impl FnOnce() + Send) -> Report {
         let thread = seed.stack_size(16 << 20).spawn_scoped(scope, || {
             prepare();
             let world = World::new(options.clone());
-            // Only the scripted runs can break these laws. The main run cannot.
-            let mut scripted = two_histories::LAWS
-                .iter()
-                .chain(&replacement::LAWS)
-                .chain(&clumsy::LAWS)
-                .chain(&takeover::LAWS)
-                .chain([&slow_link::LAW])
-                .chain(&troubled::LAWS)
-                .chain([
-                    &flood::LAW,
-                    &flood::hoarders::LAW,
-                    &archive::rollback::LAW,
-                    &full_disk::LAW,
-                ]);
-            let is_skipped = scripted.any(|law| options.only == Some(law));
+            let is_skipped = options.only.is_some_and(runs::is_only_scripted);
             let mut report = if is_skipped { world.finish() } else { world.run() };
-            two_histories::follow(&options, &mut report);
-            lost_disk::follow(&options, &mut report);
-            replacement::follow(&options, &mut report);
-            clumsy::follow(&options, &mut report);
-            flood::follow(&options, &mut report);
-            flood::hoarders::follow(&options, &mut report);
-            slow_link::follow(&options, &mut report);
-            archive::rollback::follow(&options, &mut report);
-            full_disk::follow(&options, &mut report);
-            troubled::follow(&options, &mut report);
-            takeover::follow(&options, &mut report);
+            runs::follow(&options, &mut report);
             report
         });
         thread

@@ -8,7 +8,7 @@
 //! | O4 | If the operator does what the messages say, the cluster serves all writes of the chosen member. |
 //! | O5 | No member serves an empty store while it reaches one of its peers that has keys. |
 //!
-//! Every second seed gets one such run after its main run. The run has four phases:
+//! The run has four phases:
 //!  1. The operator makes mistakes, among crashes and partitions (`clumsy/mistakes.rs`).
 //!  2. All machines are started, and reach each other.
 //!  3. Crashes and partitions go on, without mistakes.
@@ -50,8 +50,8 @@ use crate::cluster::slot::panic_message;
 use crate::laws::Violation;
 use site::Site;
 
-/// The laws that only these runs check.
-pub(super) const LAWS: [&str; 9] = ["O1", "O2", "O3", "O4", "O5", "O8", "O9", "N2", "N3"];
+/// The laws of the run that copies no files.
+pub(super) const LAWS: [&str; 7] = ["O1", "O2", "O3", "O4", "O5", "N2", "N3"];
 
 /// Machines without a member, which can run clones.
 const SPARES: usize = 2;
@@ -59,13 +59,7 @@ const SPARES: usize = 2;
 /// This is longer than any delay before a member is fenced.
 const MEETING: Duration = Duration::from_secs(12);
 
-/// Plays this run if the seed has one, and adds the result to the seed's report.
-pub(super) fn follow(options: &RunOptions, report: &mut Report) {
-    let copies_files = options.seed.is_multiple_of(2);
-    let is_of_run = |law| LAWS.contains(&law) && matches!(law, "O8" | "O9") == copies_files;
-    if !options.only.is_none_or(is_of_run) || report.violation.is_some() {
-        return;
-    }
+pub(super) fn play(copies_files: bool, options: &RunOptions, report: &mut Report) {
     let mut rng = Rng::new(options.seed).fork(73);
     let founders = if copies_files { [3, 3, 3, 3, 1, 1, 1, 1] } else { [3, 3, 3, 3, 3, 5, 2, 1] };
     let founders = founders[rng.below(8) as usize];

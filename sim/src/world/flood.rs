@@ -1,6 +1,6 @@
 //! A short run in which some clients flood a member with writes, for law F1.
 //!
-//! Every twelfth seed gets this run after its main run. Three connections each send many writes at
+//! Three connections each send many writes at
 //! once to one member. A quiet client writes right after them, in one of three ways. The revisions of
 //! the keys show how many writes of the flood it has waited for, so the law needs no clock.
 //!
@@ -48,12 +48,7 @@ const QUIET: [(u64, &str, usize); 3] = [
     (CONNECTIONS + 1, "/flood/events/quiet-and-large", 100_000),
 ];
 
-/// Plays this run if the seed has one, and adds the result to the seed's report.
-pub(super) fn follow(options: &RunOptions, report: &mut Report) {
-    let is_wanted = options.only.is_none_or(|only| only == LAW) && report.violation.is_none();
-    if options.seed % 12 != 3 || !is_wanted {
-        return;
-    }
+pub(super) fn play(options: &RunOptions, report: &mut Report) {
     let drawn = quiet(options.seed, MEMBERS, 0);
     // The small sizes of other runs would make this one slow.
     let config = SeedConfig {

@@ -1,7 +1,7 @@
 //! Short runs in which a member loses its disk, for law R12.
 //!
 //! In the main run of a seed, a member loses its disk only if the operator can replace it, which is
-//! rare. So every sixth seed gets three more runs after its main run, with the seed's sizes, periods
+//! rare. So some seeds get three more runs after their main run, with the seed's sizes, periods
 //! and disks. Each of three members loses its disk in one of them. The three runs begin in the same
 //! way, so one of them hits the leader.
 //!
@@ -16,15 +16,10 @@ use super::scenario::{PATIENCE, Scenario, Verdict, quiet};
 use crate::config::SeedConfig;
 use crate::laws::Seen;
 
-const LAW: &str = "R12";
+pub(super) const LAW: &str = "R12";
 const MEMBERS: usize = 3;
 
-/// Plays these runs if the seed has them, and adds the results to the seed's report.
-pub(super) fn follow(options: &RunOptions, report: &mut Report) {
-    // Uses odd seeds, because the even ones already have a run with two histories.
-    if options.seed % 6 != 1 || options.only.is_some_and(|only| only != LAW) {
-        return;
-    }
+pub(super) fn play(options: &RunOptions, report: &mut Report) {
     for member in 0..MEMBERS {
         if report.violation.is_some() {
             return;

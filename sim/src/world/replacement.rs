@@ -5,7 +5,7 @@
 //! | R23 | The cluster removes a member only if that member has lost its disk. It adds one at a time, and adds nobody for a member that an operator has removed. Members without data found no second cluster. |
 //! | R24 | A member that has lost its disk is a voter again, with all keys, once the faults have ended. |
 //!
-//! Every sixth seed gets one such run after its main run. The laws are checked against the
+//! The laws are checked against the
 //! committed commands, and against the script's own record of the lost disks.
 //!
 //! A *machine* is a name with its peer URL. The member `m` and its
@@ -84,13 +84,8 @@ struct Run {
     cuts: Vec<(Vec<(usize, usize)>, Moment)>,
 }
 
-/// Plays this run if the seed has one, and adds the result to the seed's report.
-pub(super) fn follow(options: &RunOptions, report: &mut Report) {
+pub(super) fn play(options: &RunOptions, report: &mut Report) {
     let (seed, variant) = (options.seed, options.seed / 6 % 8);
-    let is_wanted = options.only.is_none_or(|only| LAWS.contains(&only));
-    if seed % 6 != 3 || !is_wanted || report.violation.is_some() {
-        return;
-    }
     let machines = if matches!(variant, 2 | 3) { 5 } else { 3 };
     let mut config = quiet(seed, machines, STEP * SUCCESSORS_MAX);
     (config.archives, config.limits.strict_reconfig_check) = (false, false);

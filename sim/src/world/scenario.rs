@@ -1,6 +1,8 @@
 //! Runs a cluster without clients and without a schedule of faults. A script sends the requests,
 //! causes the faults, and waits for their effects.
 
+pub(super) mod runs;
+
 use std::ops::Range;
 use std::time::Duration;
 

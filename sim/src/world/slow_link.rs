@@ -1,6 +1,6 @@
 //! Short runs that count the bytes between members, for law N1.
 //!
-//! Every sixth seed gets one of these runs after its main run. The cluster has three voters, and its
+//! The cluster has three voters, and its
 //! links lose nothing. The script knows which values a follower lacks. The links to that follower may
 //! carry [`FACTOR`] times these bytes, and [`ROUND_BYTES`] for each heartbeat and each read.
 //!
@@ -71,12 +71,7 @@ struct Meter {
     reads: u64,
 }
 
-/// Plays this run if the seed has one, and adds the result to the seed's report.
-pub(super) fn follow(options: &RunOptions, report: &mut Report) {
-    let is_wanted = options.only.is_none_or(|only| only == LAW) && report.violation.is_none();
-    if options.seed % 6 != 5 || !is_wanted {
-        return;
-    }
+pub(super) fn play(options: &RunOptions, report: &mut Report) {
     let case = CASES[(options.seed / 6 % CASES.len() as u64) as usize];
     let drawn = quiet(options.seed, VOTERS, 0);
     let mut limits = Limits { entry_bytes_max: MESSAGE_BYTES, ..Limits::default() };

@@ -1,6 +1,6 @@
 //! Holdfast takes over a cluster of three simulated etcds, among clients and faults: laws T1 to T3.
 //!
-//! The run follows the main run of one seed in [`ONE_IN`], with that seed's sizes, links and workload.
+//! The run follows the main run of a seed, with that seed's sizes, links and workload.
 //! With `--only` and one of the three laws, each seed has this run alone.
 //!
 //! | file | part |
@@ -36,7 +36,7 @@ use super::report::Report;
 use super::scenario::Verdict;
 use super::{RunOptions, World};
 use crate::cluster::takeover::TakeoverWork;
-use crate::config::{FaultMix, SeedConfig, VARIATION, WorkMix};
+use crate::config::{FaultMix, SeedConfig, WorkMix};
 use crate::context::event::{Event, Phase};
 use crate::faults::schedule::{BadDisk, Failure, Fault, FaultKind, Files, schedule};
 use crate::hardware::clock::Moment;
@@ -61,17 +61,11 @@ const AGREES: &str = "T1";
 const ADVANCES: &str = "T2";
 const KEEPS_OTHERS: &str = "T3";
 
-const ONE_IN: u64 = 8;
 const RELEASE: Release = Release(3, 7, 1);
 const FOUNDERS: usize = 3;
 const PLACES: usize = crate::config::TAKEOVER_PLACES;
 
-/// Plays this run if the seed has one, and adds the result to the seed's report.
-pub(super) fn follow(options: &RunOptions, report: &mut Report) {
-    let has_run = options.seed % VARIATION % ONE_IN == 5;
-    if report.violation.is_some() || !options.only.map_or(has_run, |law| LAWS.contains(&law)) {
-        return;
-    }
+pub(super) fn play(options: &RunOptions, report: &mut Report) {
     let only = options.only.filter(|law| *law != KEEPS_OTHERS);
     let mut run = TakeOver::new(RunOptions { only, ..options.clone() });
     run.run();

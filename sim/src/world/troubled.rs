@@ -1,13 +1,13 @@
 //! Short runs with members that are up and connected, but cannot follow the log. They check the
 //! laws C1 to C5, and V7 for slow disks.
 //!
-//! | seeds | script | laws |
-//! |---|---|---|
-//! | one in 6 | [`clients`]: Go clients with all endpoints call and watch | C1, C2 |
-//! | one in 12 | [`deletes`]: a full member that the cluster needs | C3 |
-//! | one in 6 | [`changes`]: an operator changes the membership | C4 |
-//! | one in 12 | [`left_behind`]: the member whose disk has filled first returns | C5 |
-//! | one in 12 | [`slow_disks`]: flushes take up to 1.5 s | V7 |
+//! | script | laws |
+//! |---|---|
+//! | [`clients`]: Go clients with all endpoints call and watch | C1, C2 |
+//! | [`deletes`]: a full member that the cluster needs | C3 |
+//! | [`changes`]: an operator changes the membership | C4 |
+//! | [`left_behind`]: the member whose disk has filled first returns | C5 |
+//! | [`slow_disks`]: flushes take up to 1.5 s | V7 |
 //!
 //! A member is *troubled* if the script has given it a [`Trouble`]. The checks never ask a member
 //! for its condition. The laws apply once [`Run::grace`] has passed since the member could know of
@@ -49,40 +49,30 @@ use crate::config::{SeedConfig, VARIATION, member_id};
 use crate::hardware::clock::Moment;
 use trouble::Trouble;
 
-/// The laws that only these runs check.
-pub(super) const LAWS: [&str; 6] = [
-    clients::CALLS,
-    clients::WATCHES,
-    deletes::LAW,
-    changes::LAW,
-    left_behind::LAW,
-    slow_disks::LAW,
-];
-
 /// The time between two steps of the clients.
 const STEP: Duration = Duration::from_millis(5);
 
 /// The size of a value that fills disks.
 const BALLAST_BYTES: usize = 8 << 10;
 
-/// A script gets the options of the run and a generator. It returns the run that it has played.
-type Script = fn(&RunOptions, Rng) -> Run;
+pub(super) enum Script {
+    Clients,
+    Deletes,
+    Changes,
+    LeftBehind,
+    SlowDisks,
+}
 
-/// Plays this run if the seed has one, and adds the result to the seed's report.
-pub(super) fn follow(options: &RunOptions, report: &mut Report) {
-    let seed = options.seed % VARIATION;
-    let (laws, script): (&[&str], Script) = match seed % 12 {
-        1 | 7 => (&[clients::CALLS, clients::WATCHES], clients::play),
-        10 => (&[deletes::LAW], deletes::play),
-        5 | 11 => (&[changes::LAW], changes::play),
-        8 => (&[left_behind::LAW], left_behind::play),
-        4 => (&[slow_disks::LAW], slow_disks::play),
-        _ => return,
+pub(super) fn play(script: Script, options: &RunOptions, report: &mut Report) {
+    let play = match script {
+        Script::Clients => clients::play,
+        Script::Deletes => deletes::play,
+        Script::Changes => changes::play,
+        Script::LeftBehind => left_behind::play,
+        Script::SlowDisks => slow_disks::play,
     };
-    if options.only.is_none_or(|only| laws.contains(&only)) && report.violation.is_none() {
-        let run = script(options, Rng::new(seed).fork(94));
-        run.scenario.finish("the run beside a troubled member", report);
-    }
+    let run = play(options, Rng::new(options.seed % VARIATION).fork(94));
+    run.scenario.finish("the run beside a troubled member", report);
 }
 
 /// A cluster whose client connections pass through the shipped code that accepts them.

@@ -34,9 +34,6 @@ use crate::faults::links_around;
 use crate::faults::schedule::Direction;
 use crate::hardware::disk::SimDisk;
 
-/// The laws that only these runs check.
-pub(super) const LAWS: [&str; 3] = ["R20", "R21", "R22"];
-
 /// The longest time that an old copy may serve after its links work again. It includes a start and
 /// an election.
 const CONTACT: Duration = Duration::from_secs(6);
@@ -48,27 +45,30 @@ const SIDE_BY_SIDE: Duration = Duration::from_secs(10);
 /// Longer than any run: the member stays down until the operator starts it.
 const DOWN: Duration = Duration::from_secs(100_000);
 
-/// Runs the fault of a seed, if it has one, and adds the result to its report.
-pub(super) fn follow(options: &RunOptions, report: &mut Report) {
-    let (seed, variant) = (options.seed, options.seed / 6);
-    let (law, members, spares) = match seed % 6 {
-        0 => ("R20", 1, 3),
-        2 => ("R21", if variant % 4 == 0 { 5 } else { 3 }, 0),
-        4 => ("R22", 3, 2),
-        _ => return,
-    };
-    if report.violation.is_some() || options.only.is_some_and(|only| only != law) {
-        return;
-    }
-    let mut swarm = quiet(seed, members, spares);
+pub(super) fn old_copy(options: &RunOptions, report: &mut Report) {
+    play(("R20", 1, 3), options, report, |it, variant| it.old_copy_returns(variant % 4));
+}
+
+pub(super) fn stale_members(options: &RunOptions, report: &mut Report) {
+    let members = if (options.seed / 6).is_multiple_of(4) { 5 } else { 3 };
+    play(("R21", members, 0), options, report, |it, variant| it.stale_members_return(variant % 3));
+}
+
+pub(super) fn forced_member(options: &RunOptions, report: &mut Report) {
+    let script = |it: &mut Scenario, variant| it.forced_member_meets_its_past(variant % 3);
+    play(("R22", 3, 2), options, report, script);
+}
+
+fn play(
+    (law, members, spares): (&'static str, usize, usize),
+    options: &RunOptions,
+    report: &mut Report,
+    script: fn(&mut Scenario, u64) -> Verdict,
+) {
+    let mut swarm = quiet(options.seed, members, spares);
     (swarm.archives, swarm.limits.strict_reconfig_check) = (false, false);
     let mut scenario = Scenario::start(RunOptions { only: Some(law), ..options.clone() }, swarm);
-    let kept = match law {
-        "R20" => scenario.old_copy_returns(variant % 4),
-        "R21" => scenario.stale_members_return(variant % 3),
-        _ => scenario.forced_member_meets_its_past(variant % 3),
-    };
-    if let Err(what) = kept {
+    if let Err(what) = script(&mut scenario, options.seed / 6) {
         scenario.world.cx.broke(law, what);
     }
     report.counts.two_histories += 1;

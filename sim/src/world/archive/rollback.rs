@@ -38,12 +38,7 @@ pub(in crate::world) const LAW: &str = "O6";
 /// The numbers of the keys in a state.
 type Keys = BTreeSet<u64>;
 
-/// Runs the rollbacks of a seed, if it has some, and adds the result to its report.
-pub(in crate::world) fn follow(options: &RunOptions, report: &mut Report) {
-    let is_wanted = options.only.is_none_or(|only| only == LAW);
-    if options.seed % 6 != 5 || report.violation.is_some() || !is_wanted {
-        return;
-    }
+pub(in crate::world) fn play(options: &RunOptions, report: &mut Report) {
     let variant = options.seed / 6;
     let mut config = quiet(options.seed, if variant % 3 == 2 { 3 } else { 1 }, 0);
     config.archives = true;

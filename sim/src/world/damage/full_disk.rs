@@ -1,6 +1,6 @@
 //! A short run in which the disk of one member is full, for law O7.
 //!
-//! Every twelfth seed gets this run after its main run. The cluster has three voters. The full disk
+//! The cluster has three voters. The full disk
 //! belongs to a follower, to the leader, or to a new learner that cannot hold the data. A client
 //! sends each put once, to a voter with room, and each put must be acknowledged. Then the disk gets
 //! room, and its member must catch up.
@@ -28,12 +28,7 @@ const VOTERS: usize = 3;
 const PUTS: usize = 64;
 const VALUE_BYTES: usize = 16 << 10;
 
-/// Plays this run if the seed has one, and adds the result to the seed's report.
-pub(super) fn follow(options: &RunOptions, report: &mut Report) {
-    let is_wanted = options.only.is_none_or(|only| only == LAW) && report.violation.is_none();
-    if options.seed % 12 != 9 || !is_wanted {
-        return;
-    }
+pub(super) fn play(options: &RunOptions, report: &mut Report) {
     let config = SeedConfig { archives: false, ..quiet(options.seed, VOTERS, 1) };
     let mut scenario = Scenario::start(RunOptions { only: Some(LAW), ..options.clone() }, config);
     if let Err(what) = scenario.go_on_beside_a_full_disk(options.seed / 12 % 3) {

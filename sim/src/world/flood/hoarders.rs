@@ -1,6 +1,6 @@
 //! A short run in which many connections begin requests and never complete them, for law H4.
 //!
-//! Every 24th seed gets this run after its main run. Each connection stays within its own limits. The
+//! Each connection stays within its own limits. The
 //! clients count the bytes that the member has accepted, so the check needs no counter inside the member.
 //!
 //! Worked example: the ceiling is 2 MiB, and 40 connections offer 25 MB. The member may hold 3 MiB, and
@@ -44,12 +44,7 @@ struct Line {
     request_bytes: usize,
 }
 
-/// Plays this run if the seed has one, and adds the result to the seed's report.
-pub(in crate::world) fn follow(options: &RunOptions, report: &mut Report) {
-    let is_wanted = options.only.is_none_or(|only| only == LAW) && report.violation.is_none();
-    if options.seed % 24 != 9 || !is_wanted {
-        return;
-    }
+pub(in crate::world) fn play(options: &RunOptions, report: &mut Report) {
     let transport = SeedConfig::draw_over_http2(options.seed).transport.map(|mix| TransportMix {
         hostile: None,
         ceiling_bytes: Some(CEILING_BYTES),
