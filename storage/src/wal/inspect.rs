@@ -23,13 +23,13 @@ use holdfast_core::id::{ClusterId, Index, MemberId};
 use holdfast_core::store::{Fault, FaultKind};
 
 use super::WalIdentity;
-use super::batch::{HEADER, Header, RECORD, RESTART, VOID, header_crc, readable_records};
-use super::recover::classify::{Body, Descriptor};
-use super::recover::scan::{Found, Scan, scan_damaged};
+use super::batch::{RESTART, VOID, header_crc};
+use super::recover::classify::Descriptor;
+use super::recover::scan::Scan;
+use super::salvage::remains::{Batch, Remains};
 use super::segment::{FOLDER, SegmentHeader, file_name, sequence_of};
 use super::witness::{Reached, Witness};
 use crate::disk::{BLOCK, Disk, FileName, MemoryDisk};
-use crate::numbers::Reader;
 
 const CHECKING: &str = "cannot read a part of the log";
 
@@ -48,17 +48,6 @@ pub struct LogInspection {
     pub last: Index,
     /// Whether it is certain that the log had no entry after `last`.
     pub has_end: bool,
-}
-
-/// A batch whose header is known.
-struct Batch {
-    header: Header,
-    file: FileName,
-    is_whole: bool,
-    /// Whether its file is truncated.
-    is_cut: bool,
-    entries: Vec<Entry>,
-    unverified: Vec<(Index, Bytes)>,
 }
 
 impl LogInspection {
@@ -85,28 +74,22 @@ impl LogInspection {
     ) -> Result<LogInspection, Fault> {
         let files = disk.list(FOLDER).map_err(|error| Fault::disk(CHECKING, FOLDER, error))?;
         let witnessed = Witness::read(disk, &files, identity)?.1;
-        let (mut log, mut batches) = (LogInspection::default(), BTreeMap::new());
-        let (mut proven, mut has_witness) = (witnessed.map_or(0, |one| one.number), false);
-        let (skipped, mut bytes) = (Index(wanted.start().0.saturating_sub(1)), Vec::new());
-        for file in files.iter().filter(|(file, _)| sequence_of(file).is_some()) {
-            let mut scan = scan_damaged(disk, file.clone(), identity, skipped, &mut bytes)?;
-            proven = scan.found.values().map(|found| found.header.watermark).fold(proven, u64::max);
-            let Some(head) = &scan.head else { continue };
-            has_witness |= head.has_witness;
-            log.check_segment(&scan, &bytes);
-            for (number, found) in std::mem::take(&mut scan.found) {
-                batches.insert(number, Batch::new(found, &scan, &bytes, &wanted));
-            }
-        }
+        let (mut log, mut has_witness) = (LogInspection::default(), false);
+        let skipped = Index(wanted.start().0.saturating_sub(1));
+        let remains =
+            Remains::read((disk, identity), &files, witnessed, skipped, |scan, bytes| {
+                has_witness |= scan.head.as_ref().is_some_and(|head| head.has_witness);
+                log.check_segment(scan, bytes);
+            })?;
         if has_witness || witnessed.is_some() {
             log.check_witness(disk, identity, witnessed.is_some());
         }
-        let is_whole = |number: &u64| batches.get(number).is_some_and(|one: &Batch| one.is_whole);
-        let newest = (proven + 1..).take_while(is_whole).last().unwrap_or(proven);
-        batches.split_off(&(newest + 1));
-        log.has_end = witnessed.is_some() && batches.get(&newest).is_some_and(|last| !last.is_cut);
+        log.has_end = witnessed.is_some() && remains.last().is_some();
+        let Remains { batches, newest } = remains;
         let end = batches.last_key_value().map(|(_, last)| (last.header.number, last.end()));
         log.replay(batches, *wanted.start());
+        log.entries.retain(|index, _| wanted.contains(index));
+        log.unverified.retain(|index, _| wanted.contains(index));
         log.check_end(end, newest, witnessed);
         Ok(log)
     }
@@ -252,24 +235,6 @@ impl LogInspection {
 }
 
 impl Batch {
-    fn new(found: Found, scan: &Scan, bytes: &[u8], wanted: &RangeInclusive<Index>) -> Batch {
-        let Found { header, mut entries, .. } = found;
-        let (is_whole, mut unverified) = (found.body == Body::Whole, Vec::new());
-        if !is_whole {
-            let body = bytes.get(header.offset as usize + HEADER..).unwrap_or_default();
-            let body = &body[..body.len().min(header.body_len as usize)];
-            entries = readable_records(&header, body);
-            let is_read = |at: &Index| entries.binary_search_by_key(at, |one| one.at.index).is_ok();
-            let records = (header.first.0..).map(Index).zip(record_data(body));
-            let damaged = records.take(header.count as usize).filter(|(at, _)| !is_read(at));
-            unverified.extend(damaged.map(|(at, data)| (at, Bytes::copy_from_slice(data))));
-        }
-        entries.retain(|entry| wanted.contains(&entry.at.index));
-        unverified.retain(|(index, _)| wanted.contains(index));
-        let (file, is_cut) = (scan.file.clone(), scan.len < scan.geometry.len);
-        Batch { header, file, is_whole, is_cut, entries, unverified }
-    }
-
     fn start(&self) -> String {
         place(&self.file, self.header.offset)
     }
@@ -277,16 +242,6 @@ impl Batch {
     fn end(&self) -> String {
         place(&self.file, self.header.offset + self.header.extent())
     }
-}
-
-/// The data of the records in a batch, split by their length fields, which are not verified.
-fn record_data(mut body: &[u8]) -> impl Iterator<Item = &[u8]> {
-    std::iter::from_fn(move || {
-        let end = RECORD + Reader::new(body.get(4..)?).u32()? as usize;
-        let data = body.get(RECORD..end)?;
-        body = body.get(end.next_multiple_of(8)..).unwrap_or_default();
-        Some(data)
-    })
 }
 
 fn place(file: &FileName, offset: u64) -> String {

@@ -2,8 +2,7 @@
 //!
 //! Changes nothing. Leaves out how a new log is made of the result ([`rebuild`](super::rebuild)).
 //!
-//! The log ends where recovery would end it: at the first batch that is neither intact nor known to have
-//! been durable. The header of the previous batch has the term, the vote and the last entry. If that
+//! [`remains`] finds the end of the log. The header of its last batch has the term, the vote and the last entry. If that
 //! header is gone, the witness file (`wal/end`) has the term and the vote. The member may then have
 //! acknowledged any entry up to the end of that term. Without the witness there is no result.
 //!
@@ -19,8 +18,7 @@
 //! is damaged. The result is a log up to 5@1 at most, the fragment 7@1, and the tail 7@1.
 
 pub(super) mod copy;
-
-use std::collections::BTreeMap;
+pub(super) mod remains;
 
 use holdfast_core::entry::{Entry, HardState};
 use holdfast_core::id::{Index, Position};
@@ -29,12 +27,11 @@ use holdfast_core::node::repair::{Fragments, UNKNOWN_END};
 use holdfast_core::store::Fault;
 
 use super::WalIdentity;
-use super::batch::{HEADER, Header, header_crc, readable_records};
-use super::recover::classify::Body;
-use super::recover::scan::{Scan, scan_damaged};
-use super::segment::{FOLDER, sequence_of};
+use super::batch::{Header, header_crc};
+use super::segment::FOLDER;
 use super::witness::Witness;
 use crate::disk::Disk;
+use remains::{Batch, Remains};
 
 #[derive(Clone, Debug, Default)]
 pub struct Salvage {
@@ -48,15 +45,6 @@ pub struct Salvage {
     pub fragments: Fragments,
     /// Whether the entries up to `tail` are missing because the files are a copy.
     pub is_copy: bool,
-}
-
-/// A batch whose header is known.
-struct Batch {
-    header: Header,
-    is_whole: bool,
-    /// Whether its file is truncated.
-    is_cut: bool,
-    entries: Vec<Entry>,
 }
 
 /// Reads the log that continues the checkpoint at `after`. `None` if the witness file (`wal/end`)
@@ -73,25 +61,14 @@ pub fn salvage(
         .list(FOLDER)
         .map_err(|error| Fault::disk("cannot list the log's files", FOLDER, error))?;
     let Some(witnessed) = Witness::read(disk, &files, &identity)?.1 else { return Ok(None) };
-    let (mut batches, mut proven, mut bytes) = (BTreeMap::new(), witnessed.number, Vec::new());
     // Also read the checkpoint's last entry, because the next entry must follow its term.
     let skipped = Index(after.index.0.saturating_sub(1));
-    for file in files.into_iter().filter(|(file, _)| sequence_of(file).is_some()) {
-        let scan = scan_damaged(disk, file, &identity, skipped, &mut bytes)?;
-        let headers = scan.found.values().map(|found| found.header.watermark);
-        proven = headers.fold(proven, u64::max);
-        if scan.head.is_some() {
-            batches.extend(batches_of(scan, &bytes, skipped));
-        }
-    }
-    let is_whole = |number: &u64| batches.get(number).is_some_and(|batch: &Batch| batch.is_whole);
-    let newest = (proven + 1..).take_while(is_whole).last().unwrap_or(proven);
-    batches.split_off(&(newest + 1));
+    let remains = Remains::read((disk, &identity), &files, Some(witnessed), skipped, |_, _| ())?;
+    let (batches, last) = (&remains.batches, remains.last());
     let is_chained = |(number, batch): (&u64, &Batch)| {
         let before = number.checked_sub(1).and_then(|before| batches.get(&before));
         before.is_none_or(|before| header_crc(&before.header.encode()) == batch.header.chain)
     };
-    let last = batches.get(&newest).filter(|last| !last.is_cut);
     // A log that ends before its checkpoint is an older copy. Its witness file is then outdated, too.
     if last.is_some_and(|last| last.header.last().index < after.index) {
         return Ok(None);
@@ -108,22 +85,7 @@ pub fn salvage(
         }
         (None, _) => return Ok(None),
     };
-    Ok(Some(assemble(batches.into_values().collect(), after, hard_state, end)))
-}
-
-fn batches_of(scan: Scan, bytes: &[u8], after: Index) -> Vec<(u64, Batch)> {
-    let is_cut = scan.len < scan.geometry.len;
-    let batch = |(number, found): (u64, super::recover::scan::Found)| {
-        let (header, is_whole) = (found.header, found.body == Body::Whole);
-        let mut entries = found.entries;
-        if !is_whole {
-            let body = bytes.get(header.offset as usize + HEADER..).unwrap_or_default();
-            entries = readable_records(&header, &body[..body.len().min(header.body_len as usize)]);
-            entries.retain(|entry| entry.at.index > after);
-        }
-        (number, Batch { header, is_whole, is_cut, entries })
-    };
-    scan.found.into_iter().map(batch).collect()
+    Ok(Some(assemble(remains.batches.into_values().collect(), after, hard_state, end)))
 }
 
 fn fragments_of(batches: &mut [Batch]) -> Fragments {

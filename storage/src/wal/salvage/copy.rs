@@ -22,7 +22,8 @@ use holdfast_core::entry::HardState;
 use holdfast_core::id::{Index, Position, Term};
 use holdfast_core::store::Fault;
 
-use super::{Batch, Salvage, batches_of, fragments_of};
+use super::remains::{Batch, batches_of};
+use super::{Salvage, fragments_of};
 use crate::disk::{BLOCK, Disk, FileName};
 use crate::wal::batch::{HEADER, Header, header_crc};
 use crate::wal::recover::classify::Body;
