@@ -340,7 +340,7 @@ pub enum Ask {
         to: MemberId,
     },
     /// Hand leadership to another voter, because the process is about to end. Also make a checkpoint,
-    /// unless a restart would replay little ([`Status::is_saved`](crate::api::status::Status::is_saved)).
+    /// unless the state is saved already ([`Status::has_saved`](crate::api::status::Status::has_saved)).
     TransferLeadership,
 }
 

@@ -3,7 +3,7 @@
 //! The gateway copies bytes. The proxy serves its clients with the same connection code as a
 //! member, and calls the members as `holdfast ctl` does.
 //!
-//! The members' own JSON gateway is in [`holdfast_http_api::http::json_gateway`].
+//! The members' own JSON gateway is in `json_gateway` of `holdfast-http-api`.
 //!
 //! Worked example: `holdfast gateway start --endpoints 10.0.0.1:2379,10.0.0.2:2379` listens on
 //! 127.0.0.1:23790. Clients on this machine use that one address, and each connection is forwarded

@@ -42,7 +42,7 @@ pub(crate) mod archive {
 }
 
 #[cfg(not(feature = "archive"))]
-pub mod archive {
+pub(crate) mod archive {
     use holdfast_archive::catalog::Catalog;
     use holdfast_archive::name::Timeline;
     use holdfast_core::id::ClusterId;
@@ -56,30 +56,34 @@ pub mod archive {
         super::FaultKind::Setting.because(super::missing("archive"))
     }
 
-    pub fn open(_: ArchiveFlags, _: ClusterId, _: ThreadWake) -> Result<ArchiveConfig, Cause> {
+    pub(crate) fn open(
+        _: ArchiveFlags,
+        _: ClusterId,
+        _: ThreadWake,
+    ) -> Result<ArchiveConfig, Cause> {
         Err(missing())
     }
 
-    pub fn check_settings(_: &ArchiveFlags) -> Result<(), Cause> {
+    pub(crate) fn check_settings(_: &ArchiveFlags) -> Result<(), Cause> {
         Err(missing())
     }
 
-    pub async fn probe(
+    pub(crate) async fn probe(
         flags: &ArchiveFlags,
         cluster: ClusterId,
     ) -> Result<Vec<(ClusterId, Catalog)>, Cause> {
         Ok(vec![(cluster, survey(&flags.url, cluster).await?)])
     }
 
-    pub async fn survey(url: &str, cluster: ClusterId) -> Result<Catalog, Cause> {
+    pub(crate) async fn survey(url: &str, cluster: ClusterId) -> Result<Catalog, Cause> {
         std::future::ready(catalog(url, cluster)).await
     }
 
-    pub fn catalog(_: &str, _: ClusterId) -> Result<Catalog, Cause> {
+    pub(crate) fn catalog(_: &str, _: ClusterId) -> Result<Catalog, Cause> {
         Err(missing())
     }
 
-    pub fn refill_log(_: &dyn Disk, _: &ArchiveFlags) -> Result<(Timeline, u64), Cause> {
+    pub(crate) fn refill_log(_: &dyn Disk, _: &ArchiveFlags) -> Result<(Timeline, u64), Cause> {
         Err(missing())
     }
 }
