@@ -87,7 +87,7 @@ impl RngPurpose {
 }
 
 /// Seeds that differ by a multiple of this have the same settings and faults, but different delays.
-pub(crate) const VARIATION: u64 = 1_000_000_000_000;
+pub const VARIATION: u64 = 1_000_000_000_000;
 
 /// The frequency of faults. All numbers except `every` are relative weights.
 #[derive(Clone, Debug, PartialEq, Eq)]

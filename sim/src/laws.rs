@@ -29,17 +29,17 @@
 //! | R23 | replacement is safe | The cluster itself removes only members that have lost their disks, and adds one successor at a time. | `world/replacement.rs` |
 //! | R24 | replacement ends | With `--auto-replace`, a member that has lost its disk becomes a voter again. | `world/replacement.rs` |
 //! | O0 | no needless fence | No member is fenced unless an operator has made a mistake. | `world/committed_log.rs` |
-//! | O1 | no commit across histories | No entry is committed with the help of a member whose history contradicts the leader's. | `world/clumsy/clients.rs` |
-//! | O2 | no stale read after contact | Once all members have met, no linearizable read lacks a write that their cluster has acknowledged since. | `world/clumsy/clients.rs` |
-//! | O3 | applied writes stay | No running member loses or changes a write that it has applied. | `world/clumsy/clients.rs` |
-//! | O4 | advice works | If the operator does what the messages say, the cluster serves all writes of the chosen member. | `world/clumsy/remedies.rs` |
-//! | O5 | no empty store | No member serves an empty store while it reaches one of its peers that has keys. | `world/clumsy/clients.rs` |
-//! | O8 | start from copies | Members start from copies of their files, and serve a state that the original has had. | `world/clumsy/copies.rs` |
-//! | O9 | deleted log | A member whose log files were deleted, and that is stopped in order, starts with all its writes. | `world/clumsy/copies.rs` |
+//! | O1 | no commit across histories | No entry is committed with the help of a member whose history contradicts the leader's. | `../madsim/src/site/observer.rs` |
+//! | O2 | no stale read after contact | Once all members have met, no linearizable read lacks a write that their cluster has acknowledged since. | `../madsim/src/clumsy/clients.rs` |
+//! | O3 | applied writes stay | No running member loses or changes a write that it has applied. | `../madsim/src/site/observer.rs` |
+//! | O4 | advice works | If the operator does what the messages say, the cluster serves all writes of the chosen member. | `../madsim/src/clumsy/remedies.rs` |
+//! | O5 | no empty store | No member serves an empty store while it reaches one of its peers that has keys. | `../madsim/src/clumsy/clients.rs` |
+//! | O8 | start from copies | Members start from copies of their files, and serve a state that the original has had. | `../madsim/src/clumsy/copies.rs` |
+//! | O9 | deleted log | A member whose log files were deleted, and that is stopped in order, starts with all its writes. | `../madsim/src/clumsy/copies.rs` |
 //! | O10 | one meaning | No client sees one revision with two meanings, unless the operator has chosen the revision, or no copy is left. | `../madsim/src/forgetful/laws.rs` |
 //! | O11 | no silent loss | No acknowledged write that a running peer or the archive holds is dropped, unless the operator has said so. | `../madsim/src/forgetful/laws.rs` |
-//! | N2 | one-way connections | A member serves although connections with its peers can be dialled in one direction only. | `world/clumsy/firewall.rs` |
-//! | N3 | clones | A clone gets no message unless a peer has dialled it, and does not displace an original that cannot be dialled. | `world/clumsy/firewall.rs` |
+//! | N2 | one-way connections | A member serves although connections with its peers can be dialled in one direction only. | `../madsim/src/clumsy/clones.rs` |
+//! | N3 | clones | A clone gets no message unless a peer has dialled it, and does not displace an original that cannot be dialled. | `../madsim/src/clumsy/clones.rs` |
 //! | T1 | etcd understands | An etcd takes all entries, messages and snapshots of Holdfast, and both have the same state. | `world/takeover.rs` |
 //! | T2 | take-over ends | The steps of a take-over end, keep three voters, and raise no CORRUPT alarm. No etcd is left at the switch. | `world/takeover.rs` |
 //! | T3 | take-over is safe | The other laws hold during a take-over, and after its switch. | `world/takeover.rs` |

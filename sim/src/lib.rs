@@ -33,11 +33,12 @@ pub mod shared {
     pub use crate::context::counts::OPERATIONS_MIN;
     pub use crate::context::print_trace;
     pub use crate::faults::bad_disk::places;
+    pub use crate::laws::state_comparison::all_keys;
     pub use crate::laws::verifier::{Verifier, commands_of};
     pub use crate::traffic::http2::token_of;
     pub use crate::traffic::requests::is_write;
     pub use crate::world::archive::bucket::{Bucket, snapshot_file};
-    pub use crate::world::scenario::{put, quiet};
+    pub use crate::world::scenario::{put, quiet, runs};
 }
 
 /// The model of etcd, with which the checkers compare answers.

@@ -15,8 +15,6 @@ use std::io::{self, Write as _};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::{Args, Parser, Subcommand, ValueEnum, value_parser};
@@ -28,7 +26,7 @@ use crate::page::PageWanted;
 use crate::simulator::Simulator;
 use crate::world::RunOptions;
 use crate::world::report::Totals;
-use crate::world::watchdog::{PATIENCE, watched, watched_for};
+use crate::world::watchdog::{PATIENCE, watched_for};
 
 /// The most failed seeds of a run that get a page.
 const PAGES_MAX: usize = 10;
@@ -143,7 +141,8 @@ impl Seed {
     }
 }
 
-fn seed_range(text: &str) -> Result<Range<u64>, &'static str> {
+/// Reads `A..B`.
+pub fn seed_range(text: &str) -> Result<Range<u64>, &'static str> {
     let range = |(from, to): (&str, &str)| Some(from.parse().ok()?..to.parse().ok()?);
     let range: Option<Range<u64>> = text.split_once("..").and_then(range);
     let range = range.filter(|range| !range.is_empty());
@@ -235,45 +234,24 @@ fn run_all(
     threads: u64,
     out: &Path,
 ) -> Totals {
-    let Range { start: from, end: to } = seeds;
-    let next = AtomicU64::new(from);
-    let totals = Mutex::new(Totals::default());
-    let begun = Instant::now();
-    std::thread::scope(|scope| {
-        for _ in 0..threads {
-            scope.spawn(|| {
-                loop {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= to {
-                        return;
-                    }
-                    let options = RunOptions { seed, only, ..RunOptions::default() };
-                    let report = watched(seed, || (world.run)(options, &|| ()));
-                    let mut totals = totals.lock().expect("no run panics while it holds this");
-                    totals.add(&report);
-                    if let Some(failure) = world.failure(&report) {
-                        println!("{failure}");
-                        let seed = Seed { seed, mask: None, only, mutant: None };
-                        if totals.failures.len() <= PAGES_MAX
-                            && let Err(error) = write_page(world, &seed, out)
-                        {
-                            eprintln!("{error}");
-                        }
-                    }
-                    if totals.seeds.is_multiple_of(100) {
-                        let rate = totals.seeds as f64 / begun.elapsed().as_secs_f64();
-                        eprintln!(
-                            "{} of {} seeds, {} failed, {rate:.1} a second",
-                            totals.seeds,
-                            to - from,
-                            totals.failures.len()
-                        );
-                    }
-                }
-            });
+    let (begun, all) = (Instant::now(), seeds.end - seeds.start);
+    let run = |seed| (world.run)(RunOptions { seed, only, ..RunOptions::default() }, &|| ());
+    let totals = Totals::of(seeds, threads, run, |report, totals| {
+        let (done, failed) = (totals.seeds, totals.failures.len());
+        if let Some(failure) = world.failure(report) {
+            println!("{failure}");
+            let seed = Seed { seed: report.seed, mask: None, only, mutant: None };
+            if failed <= PAGES_MAX
+                && let Err(error) = write_page(world, &seed, out)
+            {
+                eprintln!("{error}");
+            }
+        }
+        if done.is_multiple_of(100) {
+            let rate = done as f64 / begun.elapsed().as_secs_f64();
+            eprintln!("{done} of {all} seeds, {failed} failed, {rate:.1} a second");
         }
     });
-    let totals = totals.into_inner().expect("no run panics while it holds this");
     let seconds = begun.elapsed().as_secs_f64();
     let rate = totals.sum.events as f64 / seconds;
     println!("{totals}\n{seconds:.0} s, {rate:.0} events a second");

@@ -35,7 +35,6 @@ use scenario::runs;
 
 pub(crate) mod archive;
 mod boot;
-mod clumsy;
 mod committed_log;
 #[cfg(test)]
 mod damage;

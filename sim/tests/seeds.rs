@@ -4,56 +4,26 @@
 //! `SIM_SEEDS=A..B` runs other seeds.
 
 use std::io::Write;
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use holdfast_sim::config::SeedConfig;
+use holdfast_sim::program::seed_range;
 use holdfast_sim::world::report::{Race, Report, Totals};
-use holdfast_sim::world::watchdog::watched;
 use holdfast_sim::world::{RunOptions, run};
 use holdfast_storage::test_aids::repetitions;
 
 /// A run of at least this many seeds must have hit each kind of fault.
 const SEEDS_FOR_COVERAGE: u64 = 200;
 
-fn range() -> (u64, u64) {
-    let Ok(text) = std::env::var("SIM_SEEDS") else {
-        return (0, repetitions(20, SEEDS_FOR_COVERAGE));
-    };
-    let (from, to) = text.split_once("..").expect("SIM_SEEDS is A..B");
-    let number = |text: &str| text.parse().expect("SIM_SEEDS is A..B, two numbers");
-    (number(from), number(to))
-}
-
-fn run_all(from: u64, to: u64) -> Totals {
-    let next = AtomicU64::new(from);
-    let totals = Mutex::new(Totals::default());
-    std::thread::scope(|scope| {
-        for _ in 0..2 {
-            scope.spawn(|| {
-                loop {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= to {
-                        return;
-                    }
-                    let report =
-                        watched(seed, || run(RunOptions { seed, ..RunOptions::default() }));
-                    totals.lock().expect("nothing panics while it is held").add(&report);
-                }
-            });
-        }
-    });
-    totals.into_inner().expect("nothing panics while it is held")
-}
-
 #[test]
 fn seeds_break_no_law_and_reach_the_required_coverage() {
-    let (from, to) = range();
-    let totals = run_all(from, to);
+    let wanted = std::env::var("SIM_SEEDS").map(|text| seed_range(&text).expect("SIM_SEEDS"));
+    let seeds = wanted.unwrap_or(0..repetitions(20, SEEDS_FOR_COVERAGE));
+    let run = |seed| run(RunOptions { seed, ..RunOptions::default() });
+    let totals = Totals::of(seeds.clone(), 2, run, |_, _| ());
     // This bypasses the capture of test output, so that the totals are always visible.
     drop(writeln!(std::io::stdout(), "{totals}"));
     assert!(totals.failures.is_empty(), "{}", totals.failures.join("\n"));
-    assert_eq!(totals.seeds, to - from);
+    assert_eq!(totals.seeds, seeds.end - seeds.start);
     assert!(totals.bytes_lost_median() > 0, "the median seed loses no unsynced byte");
     if totals.seeds >= SEEDS_FOR_COVERAGE {
         assert!(totals.seeds_chunked >= 50, "{} seeds ship a snapshot", totals.seeds_chunked);
@@ -67,7 +37,7 @@ fn seeds_break_no_law_and_reach_the_required_coverage() {
         assert!(totals.sum.refused > 100, "full disks refuse {} orders", totals.sum.refused);
         assert!(totals.sum.strangers_refused > 10, "{} strangers", totals.sum.strangers_refused);
         over_http2(&totals);
-        let secure = (from..to).filter(uses_tls).count();
+        let secure = seeds.filter(uses_tls).count();
         assert!(secure >= 10, "{secure} seeds over TLS");
         everything_races(&totals);
         bad_disks_matter(&totals);
@@ -107,8 +77,6 @@ fn rare_cases(totals: &Totals) {
         ("D7:interrupted", 100),
         ("D7:put-back", 30),
         ("D7:given-up", 10),
-        ("N2:served", 20),
-        ("N3:served", 20),
         ("T:switches", 3),
         ("T:mixed-ends", 1),
         ("T:snapshots-from-etcd", 3),

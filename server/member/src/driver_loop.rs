@@ -139,7 +139,7 @@ impl<R: Runtime> DriverLoop<R> {
             for claim in self.peers.take_claims() {
                 driver.step(began, Input::Claimed(claim));
             }
-            self.observer.before_turn(&driver);
+            self.observer.before_turn(&driver, &inbox);
             let turned = driver.turn(began, &mut inbox);
             if let Err(fault) = turned {
                 self.carry_out(&mut driver.output.orders, &mut writes);

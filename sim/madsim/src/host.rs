@@ -103,7 +103,7 @@ fn check_exit(world: &World, host: &Host, failure: &Failure) {
         world.count(|counts| counts.stopped_by_disk += 1);
     } else if is_halt {
         world.broke("P1", format!("h{number} halts: {fault}"));
-    } else if !is_of_new_member(host, fault) {
+    } else if host.member().is_some() || !is_failure_to_join(fault) {
         world.broke("R6", format!("h{number} does not start: {fault}"));
     }
 }
@@ -126,9 +126,9 @@ fn is_of_failing_disk(host: &Host, fault: &Fault) -> bool {
 
 /// Whether the fault is a new member's failure to join, because its peers are unreachable or have
 /// not heard of it.
-fn is_of_new_member(host: &Host, fault: &Fault) -> bool {
+pub(crate) fn is_failure_to_join(fault: &Fault) -> bool {
     let excuses = ["cannot fetch cluster info", "error validating peerURLs"];
-    host.member().is_none() && excuses.iter().any(|excuse| fault.cause.starts_with(excuse))
+    excuses.iter().any(|excuse| fault.cause.starts_with(excuse))
 }
 
 /// Ends the process of a host, if it runs. `power` says whether the machine loses its power.

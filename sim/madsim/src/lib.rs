@@ -4,8 +4,8 @@
 //! Each member runs the production startup code, which finds its identity in its data directory or
 //! asks its peers. Then it runs the production driver loop, peer connections, TLS, services and
 //! graceful stop, as tasks of madsim. The disks, the clients' requests and the checkers are those
-//! of `holdfast-sim`. `run.rs` runs a seed, and `faults/schedule.rs` lists the faults. A second
-//! run of each seed has restores, forced starts and an archive (`forgetful.rs`).
+//! of `holdfast-sim`. `run.rs` runs a seed. Scripted runs follow, with an operator who mixes up
+//! disks (`clumsy.rs`), and one who mixes up restores and forced starts (`forgetful.rs`).
 //!
 //! Leaves out what needs threads or a real file system: the folders of the data directory and their
 //! locks, discovery, HTTP/1 and metrics. madsim's connections have no backpressure, and
@@ -17,6 +17,7 @@
 
 mod certificates;
 mod clients;
+mod clumsy;
 mod faults;
 mod forgetful;
 mod host;
@@ -24,9 +25,20 @@ mod network;
 mod operator;
 mod run;
 mod runtime;
+mod site;
 mod world;
 
+use holdfast_sim::shared::runs::{self, Operator};
 use holdfast_sim::simulator::Simulator;
+use holdfast_sim::world::RunOptions;
+use holdfast_sim::world::report::Report;
 
 /// This world, for the commands of the simulator.
 pub const MADSIM: Simulator = Simulator { is_madsim: true, run: run::run, faults: run::faults_of };
+
+/// Plays a seed's run with a clumsy operator, without its main run, which takes much longer.
+pub fn run_clumsy(seed: u64) -> Report {
+    let options = RunOptions { seed, ..RunOptions::default() };
+    let operators = runs::operators(&options).filter(|it| !matches!(it, Operator::Forgetful));
+    run::follow(None, operators, &options, &|| ())
+}

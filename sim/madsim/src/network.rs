@@ -21,9 +21,12 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use holdfast_core::support::rng::Rng;
+use holdfast_sim::hardware::clock::Moment;
 use madsim::net::{NetSim, TcpStream};
 use madsim::task::NodeId;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use crate::world::truth;
 
 /// The time after which a kernel repeats a dial.
 const DIAL_AGAIN: Duration = Duration::from_secs(1);
@@ -39,6 +42,8 @@ struct Links {
     without_power: BTreeSet<IpAddr>,
     firewalls: Vec<(IpAddr, Firewall)>,
     ends: Vec<Weak<RefCell<End>>>,
+    /// When a dial has last succeeded, by dialler and acceptor.
+    dials: BTreeMap<(IpAddr, IpAddr), Moment>,
 }
 
 /// The firewall of one machine. It stops only dials between members (law 4).
@@ -157,7 +162,13 @@ impl Network {
         if self.0.borrow().firewall(own, remote.ip()).is_some() {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
-        Ok(self.add_end(TcpStream::connect(remote).await?, own, remote))
+        let stream = TcpStream::connect(remote).await?;
+        self.0.borrow_mut().dials.insert((own, remote.ip()), truth());
+        Ok(self.add_end(stream, own, remote))
+    }
+
+    pub(crate) fn last_dial(&self, from: IpAddr, to: IpAddr) -> Option<Moment> {
+        self.0.borrow().dials.get(&(from, to)).copied()
     }
 
     pub(crate) fn add_end(&self, stream: TcpStream, own: IpAddr, remote: SocketAddr) -> Stream {

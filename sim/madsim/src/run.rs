@@ -25,6 +25,7 @@ use holdfast_sim::faults::schedule::Mask;
 use holdfast_sim::hardware::clock::{Moment, RATE_TRUE};
 use holdfast_sim::laws::kv::k1b_register_search::search_all;
 use holdfast_sim::laws::{Checkers, Seen, Violation};
+use holdfast_sim::shared::runs::{self, Operator};
 use holdfast_sim::shared::{OPERATIONS_MIN, Verifier, panic_message};
 use holdfast_sim::world::RunOptions;
 use holdfast_sim::world::report::{Counts, Report};
@@ -37,7 +38,7 @@ use crate::network::Firewall;
 use crate::world::host_state::Host;
 use crate::world::settings::{CLIENTS, InitialCluster, Settings, address};
 use crate::world::{BEFORE_RUN, Phase, TICK, World, truth, world};
-use crate::{clients, faults, forgetful, host, operator};
+use crate::{clients, clumsy, faults, forgetful, host, operator};
 
 /// The time during which faults begin.
 const CHAOS: Duration = Duration::from_secs(40);
@@ -72,26 +73,39 @@ pub(crate) fn faults_of(seed: u64) -> Vec<String> {
     schedule(&config_of(seed)).iter().map(ToString::to_string).collect()
 }
 
-/// Runs a seed: its main run, and then the run with a forgetful operator.
+/// Runs a seed: its main run, and then its scripted runs.
 pub(crate) fn run(options: RunOptions, prepare: &(dyn Fn() + Sync)) -> Report {
-    if options.only.is_some_and(|law| forgetful::LAWS.contains(&law)) {
-        return in_own_thread(options, prepare, forgetful::simulate);
-    }
-    let mut report = in_own_thread(options.clone(), prepare, simulate);
-    if options.only.is_none() && report.violation.is_none() {
-        let next = in_own_thread(options, prepare, forgetful::simulate);
-        report.counts.compared.extend(&next.counts.compared);
-        report.add_verdict(forgetful::NAME, next);
-    }
-    report
+    let has_main = !options.only.is_some_and(runs::is_only_scripted);
+    let main = has_main.then(|| in_own_thread(options.clone(), prepare, simulate));
+    follow(main, runs::operators(&options), &options, prepare)
 }
 
-/// Calls `prepare` and `simulate` in a new thread.
-fn in_own_thread(
-    options: RunOptions,
+/// Plays scripted runs of a seed until one breaks a law, and adds them to the report of its main run.
+pub(crate) fn follow(
+    mut report: Option<Report>,
+    operators: impl Iterator<Item = Operator>,
+    options: &RunOptions,
     prepare: &(dyn Fn() + Sync),
-    simulate: fn(&Runtime, RunOptions) -> Report,
 ) -> Report {
+    for operator in operators {
+        let (name, play): (_, Simulate) = match operator {
+            _ if report.as_ref().is_some_and(|report| report.violation.is_some()) => break,
+            Operator::Clumsy => ("the run with a clumsy operator", clumsy::make_mistakes),
+            Operator::Copying => ("the run with copied files", clumsy::copy_files),
+            Operator::Forgetful => ("the run with a forgetful operator", forgetful::simulate),
+        };
+        let next = in_own_thread(options.clone(), prepare, play);
+        let counts = Counts::default();
+        let report = report.get_or_insert_with(|| Report { counts, ..next.clone() });
+        report.add_scripted(name, next);
+    }
+    report.unwrap_or_else(|| in_own_thread(options.clone(), prepare, simulate))
+}
+
+type Simulate = fn(&Runtime, RunOptions) -> Report;
+
+/// Calls `prepare` and `simulate` in a new thread.
+fn in_own_thread(options: RunOptions, prepare: &(dyn Fn() + Sync), simulate: Simulate) -> Report {
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().name(format!("seed-{}", options.seed));
         let thread = thread.stack_size(16 << 20).spawn_scoped(scope, || {

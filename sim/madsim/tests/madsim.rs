@@ -45,6 +45,24 @@ fn seeds_keep_the_laws_and_their_faults_have_effects() {
     }
 }
 
+/// Plays the runs with a clumsy operator of 10 seeds, or of 200 in `.ci/run`. `SIM_SEEDS=A..B` chooses other seeds.
+#[cfg(madsim)]
+#[test]
+fn clumsy_operators_break_no_law_and_reach_the_required_coverage() {
+    use holdfast_sim::program::seed_range;
+    use holdfast_sim::world::report::Totals;
+    let wanted = std::env::var("SIM_SEEDS").map(|text| seed_range(&text).expect("SIM_SEEDS"));
+    let seeds = wanted.unwrap_or(0..holdfast_storage::test_aids::repetitions(10, 200));
+    let totals = Totals::of(seeds, 2, holdfast_madsim::run_clumsy, |_, _| ());
+    println!("{:?}", totals.sum.compared);
+    assert!(totals.failures.is_empty(), "{}", totals.failures.join("\n"));
+    let laws = ["O1", "O2", "O3", "O4", "O5", "O8", "O9"].map(|law| (law, 100));
+    for (what, least) in laws.into_iter().chain([("N2:served", 20), ("N3:served", 20)]) {
+        let count = totals.sum.compared.get(what).copied().unwrap_or(0);
+        assert!(count >= (least * totals.seeds / 200).min(least), "{count} of {what}");
+    }
+}
+
 /// Replays the first seed that cuts a member off for eight seconds, without its other faults.
 #[cfg(madsim)]
 #[test]

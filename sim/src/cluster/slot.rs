@@ -91,8 +91,6 @@ pub(crate) struct Slot {
     /// Whether the member is its cluster's only survivor. It then starts with `--force-new-cluster`
     /// until the log records the forced start.
     pub forced: bool,
-    /// The value of the flag `--accept-copy`.
-    pub(crate) accepted_copy: Option<u32>,
     /// The fatal error with which the member first stopped by itself.
     pub halt: Option<Fault>,
     pub started: bool,
@@ -209,7 +207,6 @@ impl Slot {
             turn_at: Moment::NEVER,
             rng: RngPurpose::Members.rng(seed).fork(number as u64),
             boot_id: 1,
-            accepted_copy: None,
             failures: 0,
         }
     }
@@ -242,7 +239,7 @@ impl Slot {
             engine: swarm.engine_options(self.rng.next()),
             force_new: self.forced,
             raise: Default::default(),
-            accepted_copy: self.accepted_copy,
+            accepted_copy: None,
             archives: swarm.archives,
             advertised: None,
         }

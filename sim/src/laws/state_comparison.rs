@@ -12,7 +12,7 @@ use holdfast_core::store::{Row, Table, View};
 
 use crate::model::{Model, encode};
 
-pub(crate) fn all_keys() -> KeyRange {
+pub fn all_keys() -> KeyRange {
     KeyRange { start: Bytes::from_static(b"\0"), end: RangeEnd::Open }
 }
 

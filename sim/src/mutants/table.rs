@@ -8,7 +8,7 @@ use holdfast_core::support::mutant::Bug;
 use super::Mutant;
 
 #[rustfmt::skip]
-pub(crate) const MUTANTS: [Mutant; 179] = [
+pub(crate) const MUTANTS: [Mutant; 168] = [
     // A follower acknowledges an entry and loses its power. Then a leader without the entry is
     // elected.
     row(Bug::MessagesBeforeFlush, "R7", 105_000_000_000_897, "messages are sent before the log is flushed"),
@@ -366,21 +366,6 @@ pub(crate) const MUTANTS: [Mutant; 179] = [
     row(Bug::FullMemberAlwaysNeeded, "O7", 9, "one full disk raises NOSPACE although a majority has room"),
     // A leader is cut off with entries that its successor replaces.
     row(Bug::UncommittedEntryAccuses, "O0", 0, "an entry that is not committed counts as a contradiction"),
-    // Disks go back to different moments, and the member that is ahead acknowledges its own entries.
-    row(Bug::ContentsNotCompared, "O1", 139, "members take an index and a term for proof of one history"),
-    // A clone makes a quorum while its original is down, and the original returns.
-    row(Bug::CloneAccepted, "O2", 89, "a process at another address counts as the member"),
-    // The original stops, and its peers send to the clone over the connections that the clone has dialled.
-    row(Bug::CloneHidesDoubt, "N3", 5, "a process that may be a clone says in its Hello that it is none"),
-    // The leader sends a snapshot to the member that has the only copy of some writes.
-    row(Bug::ContradictedMemberFollows, "O3", 167, "a member takes a snapshot from a peer that contradicts it"),
-    // The operator chooses that member, and no remedy keeps its data.
-    row(Bug::LastCopyToldToGo, "O4", 11, "a member of another history is only advised to replace itself"),
-    // Two wiped members serve an empty store beside the member with the keys.
-    row(Bug::EmptyMembersOutvote, "O5", 675, "empty members elect each other, and are not fenced"),
-    // A wiped member connects while a copy of its old disk runs, and the other empty members stop
-    // being fenced.
-    row(Bug::EmptyProcessHidesKeys, "O5", 501, "a member forgets a process with keys when an empty one has the same id"),
     // A chunk takes seconds on a slow link, and its copies queue up behind it.
     row(Bug::ChunksRepeatedByTimer, "N1", 5, "chunks of a snapshot have the full size, and are repeated when no answer comes"),
     // A follower catches up over a slow link while clients read at the leader.
@@ -403,35 +388,50 @@ pub(crate) const MUTANTS: [Mutant; 179] = [
     row(Bug::ConnectedVotersCount, "C4", 125, "the strict check counts only connections"),
     // The leader's snapshot never fits on the small disk.
     row(Bug::StateNeverDiscarded, "C5", 8, "a member keeps its outdated state although it may discard it"),
-    // In a copy of a running member, `wal/end` names a batch that the segments lack.
-    row(Bug::CopyNotRecognised, "O8", 0, "a start takes the copy of a running member for a loss"),
-    // A backup is unpacked over a directory that has a later checkpoint.
-    row(Bug::LeftoversRemoved, "O8", 8, "a start from a backup does not keep the later files aside"),
-    // Three members start from copies, and never elect a leader.
-    row(Bug::CopiesKeepTails, "O8", 4_000_000_000_000, "copies of all voters wait for the entries that none of them has"),
-    // The log is deleted shortly before the stop, and the next start is refused.
-    row(Bug::StopSkipsCheck, "O9", 0, "an orderly stop does not check the files of the log"),
     // Forty connections keep their incomplete requests.
     row(Bug::CeilingIgnored, "H4", 9, "no connection is refused above the ceiling"),
 ];
 
-/// The bugs in code that only the madsim simulator runs.
+/// The bugs that only the madsim world finds: it alone runs their code, or has their operator.
 #[rustfmt::skip]
-pub(super) const OF_MADSIM: [Mutant; 7] = [
+pub(super) const OF_MADSIM: [Mutant; 18] = [
     // A member that has joined restarts, and its flags give other ids than its files.
-    row(Bug::IdentityFromFlags, "R6", 2, "a member with data takes its identity from its flags"),
+    row(Bug::IdentityFromFlags, "R6", 3_000_000_000_002, "a member with data takes its identity from its flags"),
     // The first state of the new member lists other members than the first state of the founders.
     row(Bug::JoinerTakesMembersForFounders, "R5", 6, "a member that joins takes the present members for the founders"),
     // The leader never hears that the member has lost its disk.
     row(Bug::ClaimNotSent, "R24", 2, "a process without data does not claim the place of its member"),
     // A member restarts, and its peers send it nothing any more.
-    row(Bug::PeerDialledOnce, "V1", 1, "a peer is not dialled again after its connection is lost"),
+    row(Bug::PeerDialledOnce, "V1", 2, "a peer is not dialled again after its connection is lost"),
     // A member behind a firewall gets no messages, or cannot answer them.
     row(Bug::AcceptedConnectionUnused, "N2", 2, "a member sends only over connections that it has dialled"),
     // Two commands of the log have the same id.
     row(Bug::EdgesShareRequestIds, "R9", 16, "all edges of a member number their requests alike"),
     // A watcher on an edge with its own thread gets no events.
-    row(Bug::FurtherSessionsSilent, "V5", 30_000_000_000_001, "the sessions of a further edge do not send what the edge has for them"),
+    row(Bug::FurtherSessionsSilent, "V5", 43_000_000_000_001, "the sessions of a further edge do not send what the edge has for them"),
+    // Disks go back to different moments, and the member that is ahead acknowledges its own entries.
+    row(Bug::ContentsNotCompared, "O1", 13, "members take an index and a term for proof of one history"),
+    // A clone makes a quorum while its original is down, and the original returns.
+    row(Bug::CloneAccepted, "O2", 157, "a process at another address counts as the member"),
+    // The original stops, and its peers send to the clone over the connections that the clone has dialled.
+    row(Bug::CloneHidesDoubt, "N3", 5, "a process that may be a clone says in its Hello that it is none"),
+    // The leader sends a snapshot to the member that has the only copy of some writes.
+    row(Bug::ContradictedMemberFollows, "O3", 94, "a member takes a snapshot from a peer that contradicts it"),
+    // The operator chooses that member, and no remedy keeps its data.
+    row(Bug::LastCopyToldToGo, "O4", 94, "a member of another history is only advised to replace itself"),
+    // Two wiped members serve an empty store beside the member with the keys.
+    row(Bug::EmptyMembersOutvote, "O5", 48, "empty members elect each other, and are not fenced"),
+    // A wiped member connects while a copy of its old disk runs, and the other empty members stop
+    // being fenced.
+    row(Bug::EmptyProcessHidesKeys, "O5", 195, "a member forgets a process with keys when an empty one has the same id"),
+    // In a copy of a running member, `wal/end` names a batch that the segments lack.
+    row(Bug::CopyNotRecognised, "O8", 0, "a start takes the copy of a running member for a loss"),
+    // A backup is unpacked over a directory that has a later checkpoint.
+    row(Bug::LeftoversRemoved, "O8", 9, "a start from a backup does not keep the later files aside"),
+    // Three members start from copies, and never elect a leader.
+    row(Bug::CopiesKeepTails, "O8", 25, "copies of all voters wait for the entries that none of them has"),
+    // The log is deleted shortly before the stop, and the next start is refused.
+    row(Bug::StopSkipsCheck, "O9", 1_000_000_000_000, "an orderly stop does not check the files of the log"),
 ];
 
 const fn row(bug: Bug, checker: &'static str, near: u64, what: &'static str) -> Mutant {

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Range;
+use std::sync::Mutex;
 
+use super::watchdog::watched;
 pub use crate::context::counts::Counts;
 use crate::context::counts::OPERATIONS_MIN;
 pub use crate::context::races::{Race, Races, Trouble};
@@ -51,12 +54,20 @@ impl Report {
         }
     }
 
+    /// As [`Report::add_verdict`], and adds the comparisons of the laws.
+    pub fn add_scripted(&mut self, name: &str, next: Report) {
+        for (law, times) in &next.counts.compared {
+            *self.counts.compared.entry(law).or_default() += times;
+        }
+        self.add_verdict(name, next);
+    }
+
     /// The reason why a run without violations has still failed: it has tested too little.
     pub fn shortfall(&self) -> Option<String> {
         let counts = &self.counts;
         if counts.events == 0
             && (counts.two_histories > 0
-                || ["R23", "T3", "O3", "O6", "O10", "C1", "C3", "C4", "C5", "V7"]
+                || ["R23", "T3", "O3", "O6", "C1", "C3", "C4", "C5", "V7"]
                     .iter()
                     .any(|law| counts.compared.contains_key(law)))
         {
@@ -104,7 +115,28 @@ pub struct Totals {
 }
 
 impl Totals {
-    pub fn add(&mut self, report: &Report) {
+    /// Runs seeds side by side. `after` gets each report, and the totals with that report.
+    pub fn of(
+        seeds: Range<u64>,
+        threads: u64,
+        run: impl Fn(u64) -> Report + Sync,
+        after: impl Fn(&Report, &Totals) + Sync,
+    ) -> Totals {
+        let (seeds, totals) = (Mutex::new(seeds), Mutex::new(Totals::default()));
+        let next = || seeds.lock().expect("nothing panics here").next();
+        let work = || {
+            while let Some(seed) = next() {
+                let report = watched(seed, || run(seed));
+                let mut totals = totals.lock().expect("no run panics while it holds this");
+                totals.add(&report);
+                after(&report, &totals);
+            }
+        };
+        std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(work))));
+        totals.into_inner().expect("no run panics while it holds this")
+    }
+
+    fn add(&mut self, report: &Report) {
         self.seeds += 1;
         self.sum.add(&report.counts);
         self.seeds_chunked += u64::from(report.counts.snapshots_chunked > 0);

@@ -1,7 +1,7 @@
 //! Runs a cluster without clients and without a schedule of faults. A script sends the requests,
 //! causes the faults, and waits for their effects.
 
-pub(super) mod runs;
+pub mod runs;
 
 use std::ops::Range;
 use std::time::Duration;
@@ -122,11 +122,7 @@ impl Scenario {
     /// Adds the trace, the comparisons and the violations to the report of the seed's main run. `name`
     /// names this run in messages.
     pub(super) fn finish(self, name: &str, report: &mut Report) {
-        let own = self.world.finish();
-        for (law, times) in &own.counts.compared {
-            *report.counts.compared.entry(law).or_default() += times;
-        }
-        report.add_verdict(name, own);
+        report.add_scripted(name, self.world.finish());
     }
 
     /// Calls `ask` with the first edge of a member.

@@ -12,7 +12,7 @@ pub const PATIENCE: Duration = Duration::from_secs(120);
 const LOOK: Duration = Duration::from_secs(1);
 
 /// Runs `work`. If it takes too long, names the seed and ends the process with exit code 3.
-pub fn watched<T>(seed: u64, work: impl FnOnce() -> T) -> T {
+pub(crate) fn watched<T>(seed: u64, work: impl FnOnce() -> T) -> T {
     watched_for(PATIENCE, seed, work)
 }
 

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use holdfast_sim::laws::{Checkers, Violation, law_named};
+use holdfast_sim::laws::{Checkers, Violation};
 
 #[test]
 fn each_law_is_checked_in_the_file_that_its_row_names() {
@@ -16,7 +16,6 @@ fn each_law_is_checked_in_the_file_that_its_row_names() {
         let (id, _) = row.split_once(' ').expect("a row begins with an id");
         let file = row.rsplit('`').nth(1).expect("a row ends with a file");
         assert_eq!(row.split(" | ").count(), 4, "{id} needs a name, a sentence and a file");
-        assert!(law_named(id).is_some(), "{id} is no law");
         assert!(read(file).contains(&format!("\"{id}\"")), "{file} does not check {id}");
         listed.push(id);
     }

@@ -9,7 +9,7 @@ use holdfast_core::id::{Index, Revision};
 use holdfast_core::node::fact::Fact;
 use holdfast_core::time::Instant;
 
-use crate::driver::Driver;
+use crate::driver::{Driver, DriverInput};
 
 /// The times of a driver's turn and some of its results, for measurements.
 #[derive(Clone, Copy, Debug)]
@@ -30,7 +30,7 @@ pub trait Observer {
     fn turned(&self, status: &Status, facts: &[Fact]);
 
     /// Called before each turn of the driver. The simulator checks its laws here.
-    fn before_turn(&self, _driver: &Driver) {}
+    fn before_turn(&self, _driver: &Driver, _inbox: &[DriverInput]) {}
 
     /// Called after each turn that has succeeded, before its output is handed out.
     fn after_turn(&self, _driver: &Driver) {}

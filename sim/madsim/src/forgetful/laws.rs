@@ -15,15 +15,15 @@
 //! Worked example: the keys 1 to 9 are acknowledged. The survivor has shown 1 to 5, and the archive has
 //! 1 to 8. The side of its forced start owes 1 to 8.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use holdfast_core::id::Revision;
 
+use super::HOSTS;
+use crate::site::clients::{Key, Keys};
+
 pub(super) const ONE_MEANING: &str = "O10";
 pub(super) const NO_SILENT_LOSS: &str = "O11";
-
-pub(super) type Key = usize;
-pub(super) type Keys = BTreeSet<Key>;
 
 /// A broken law, and how it was broken.
 pub(super) type Breach = (&'static str, String);
@@ -35,6 +35,14 @@ pub(super) struct Side(usize);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Era(usize);
 
+/// What the simulator knows about the data of a host.
+#[derive(Default)]
+pub(super) struct HostData {
+    pub side: Side,
+    /// Keys that are certainly on the disk.
+    pub holds: Keys,
+}
+
 #[derive(Default)]
 pub(super) struct Ledger {
     /// The era of each side, and the acknowledged writes that it owes.
@@ -43,7 +51,7 @@ pub(super) struct Ledger {
     eras: Vec<Era>,
     /// The newest key at each revision that a client has seen.
     meanings: BTreeMap<(Era, Revision), Key>,
-    pub compared: BTreeMap<&'static str, u64>,
+    pub hosts: [HostData; HOSTS],
 }
 
 impl Ledger {
@@ -84,8 +92,7 @@ impl Ledger {
     }
 
     /// Checks a linearizable read. `owed` is what its side owed when it was sent.
-    pub(super) fn check_keys(&mut self, owed: &Keys, found: &Keys) -> Result<(), Breach> {
-        *self.compared.entry(NO_SILENT_LOSS).or_default() += owed.len() as u64;
+    pub(super) fn check_keys(owed: &Keys, found: &Keys) -> Result<(), Breach> {
         let lacking = Vec::from_iter(owed.difference(found));
         let Some(first) = lacking.first() else { return Ok(()) };
         let (lacking, owed) = (lacking.len(), owed.len());
@@ -94,7 +101,6 @@ impl Ledger {
     }
 
     fn see(&mut self, at: Revision, key: Key) -> Result<(), Breach> {
-        *self.compared.entry(ONE_MEANING).or_default() += 1;
         match *self.meanings.entry((self.eras[key], at)).or_insert(key) {
             known if known == key => Ok(()),
             known => {
@@ -102,18 +108,4 @@ impl Ledger {
             }
         }
     }
-}
-
-const PREFIX: &str = "key-";
-const DIGITS: usize = 6;
-
-pub(super) fn name_of(key: Key) -> String {
-    format!("{PREFIX}{key:0DIGITS$}")
-}
-
-/// The keys that occur in some bytes. The search needs no decoder of the product.
-pub(super) fn keys_in(bytes: &[u8]) -> impl Iterator<Item = Key> {
-    let digits = bytes.windows(PREFIX.len() + DIGITS);
-    let digits = digits.filter_map(|window| window.strip_prefix(PREFIX.as_bytes()));
-    digits.filter_map(|digits| str::from_utf8(digits).ok()?.parse().ok())
 }

@@ -6,7 +6,7 @@
 
 mod episodes;
 
-use std::fmt::Display;
+use std::cell::{RefCell, RefMut};
 use std::time::Duration;
 
 use holdfast_core::api::membership::MemberChange;
@@ -17,11 +17,11 @@ use holdfast_core::support::rng::Rng;
 use madsim::time::sleep;
 
 use super::HOSTS;
-use super::backup::Backup;
-use super::clients::{ask, connect, write};
-use super::laws::{Key, Keys, Side};
-use super::site::Site;
-use crate::host::{crash, start_if_due};
+use super::clients::write;
+use super::laws::{HostData, Ledger, Side};
+use crate::site::Site;
+use crate::site::backup::Source;
+use crate::site::clients::{Key, Keys, ask, connect};
 use crate::world::settings::InitialCluster;
 use crate::world::{World, truth};
 
@@ -41,9 +41,16 @@ const STEP: Duration = Duration::from_millis(100);
 /// `Err` says what the operator has waited for in vain.
 type Outcome<T = ()> = Result<T, String>;
 
+struct Backup {
+    source: Source,
+    /// The acknowledged keys that it has. A restore of it gives up all others.
+    keys: Keys,
+}
+
 struct Operator<'a> {
     world: &'a World,
     site: &'a Site,
+    ledger: &'a RefCell<Ledger>,
     rng: Rng,
     has_archive: bool,
     /// The side and the id of the cluster that the last episode has left.
@@ -53,11 +60,12 @@ struct Operator<'a> {
     snapshot: Option<Backup>,
 }
 
-pub(super) async fn play(world: &World, site: &Site, mut rng: Rng) -> Outcome {
+pub(super) async fn play(site: &Site, ledger: &RefCell<Ledger>, mut rng: Rng) -> Outcome {
     let has_archive = rng.chance(70);
-    let side = site.ledger.borrow_mut().begin_side(None, Keys::new());
-    let cluster = ClusterId(0);
-    let mut operator = Operator { world, site, rng, has_archive, side, cluster, snapshot: None };
+    let side = ledger.borrow_mut().begin_side(None, Keys::new());
+    let (world, cluster) = (&*site.world, ClusterId(0));
+    let mut operator =
+        Operator { world, site, ledger, rng, has_archive, side, cluster, snapshot: None };
     for host in 0..HOSTS {
         (site.unit(host).initial, site.unit(host).archives) = (founders(), has_archive);
         operator.start(host).await;
@@ -79,62 +87,44 @@ fn others(host: usize) -> impl Iterator<Item = usize> + Clone {
 }
 
 impl Operator<'_> {
-    fn say(&self, what: impl Display) {
-        self.world.note(format_args!("the operator {what}"));
-        self.site.doing.replace(what.to_string());
+    fn data(&self, host: usize) -> RefMut<'_, HostData> {
+        RefMut::map(self.ledger.borrow_mut(), |ledger| &mut ledger.hosts[host])
     }
 
     async fn pause(&mut self, most_ms: u64) {
         sleep(Duration::from_millis(self.rng.below(most_ms))).await;
     }
 
-    fn runs(&self, host: usize) -> bool {
-        self.world.hosts[host].process().is_some()
-    }
-
     /// Starts a host with the flags in its unit.
     async fn start(&self, host: usize) {
         let side = self.side_at_start(host);
-        let config = {
-            let unit = &mut *self.site.unit(host);
-            (unit.side, unit.started, unit.end, unit.accepts_loss) = (side, truth(), None, false);
-            self.say(format_args!("has started h{host} with {:?}", unit.flags()));
-            unit.config(self.world, host)
-        };
-        {
-            let mut state = self.world.hosts[host].state.borrow_mut();
-            (state.config, state.down_until) = (Some(config), truth());
-        }
-        start_if_due(self.world, &self.world.hosts[host]);
-        sleep(STEP / 100).await;
+        self.data(host).side = side;
+        self.site.start(host).await;
     }
 
     /// `--force-new-cluster` gives up what only stopped peers hold. With one running peer, two of
     /// three members can elect a leader, so the flag gives up nothing.
     fn side_at_start(&self, host: usize) -> Side {
-        let unit = self.site.unit(host);
+        let (unit, side) = (self.site.unit(host), self.data(host).side);
         let answers = |peer| {
-            let other = self.site.unit(peer);
-            self.runs(peer) && other.side == unit.side && truth().since(other.started) >= STARTING
+            let has_started = truth().since(self.site.unit(peer).started) >= STARTING;
+            self.site.runs(peer) && self.data(peer).side == side && has_started
         };
         if !unit.forces || others(host).any(answers) {
-            return unit.side;
+            return side;
         }
-        let mut held = unit.holds.clone();
+        let mut held = self.data(host).holds.clone();
         if unit.archives && !unit.accepts_loss {
             held.extend(self.site.archived(self.cluster));
         }
-        let mut ledger = self.site.ledger.borrow_mut();
-        let owed = &ledger.owed(unit.side) & &held;
-        ledger.begin_side(Some(unit.side), owed)
+        let mut ledger = self.ledger.borrow_mut();
+        let owed = &ledger.owed(side) & &held;
+        ledger.begin_side(Some(side), owed)
     }
 
     /// Kills a process, or cuts its power.
     async fn stop(&mut self, host: usize) {
-        self.world.hosts[host].state.borrow_mut().config = None;
-        crash(self.world, &self.world.hosts[host], self.rng.chance(30), Duration::ZERO);
-        // The store may still carry out the last requests of the process.
-        sleep(STEP / 10).await;
+        self.site.stop(host, self.rng.chance(30)).await;
     }
 
     async fn stop_all(&mut self) {
@@ -145,9 +135,9 @@ impl Operator<'_> {
 
     async fn wipe(&mut self, host: usize) {
         self.stop(host).await;
-        self.say(format_args!("has wiped h{host}"));
+        self.site.say(format_args!("has wiped h{host}"));
         self.world.hosts[host].empty(&self.world.config);
-        self.site.unit(host).holds.clear();
+        self.data(host).holds.clear();
     }
 
     /// Repeats `attempt` until it succeeds.
@@ -155,12 +145,12 @@ impl Operator<'_> {
         within(PATIENCE, attempt).await.ok_or_else(|| {
             let end = |host| Some(format!("; h{host}: {}", self.site.unit(host).end.as_ref()?));
             let ends: String = (0..HOSTS).filter_map(end).collect();
-            format!("the operator {}, and waits in vain for {what}{ends}", self.site.doing.borrow())
+            format!("the operator {}, and waits in vain for {what}{ends}", self.site.doing())
         })
     }
 
     async fn put(&self, host: usize) -> Option<(Key, Revision)> {
-        write(self.world, self.site, &connect(self.world, host).await?).await
+        write(self.site, self.ledger, &connect(self.world, host).await?).await
     }
 
     /// Waits until a host acknowledges a write. Starts a member again if it has ended, and then
@@ -186,24 +176,24 @@ impl Operator<'_> {
     /// the archive has caught up.
     async fn complete_cluster(&mut self) -> Outcome {
         let (main, key) = self.find_serving().await?;
-        self.side = self.site.unit(main).side;
+        self.side = self.data(main).side;
         let member = self.world.hosts[main].state.borrow().member.clone();
         self.cluster = member.expect("it serves").1.cluster;
-        let site = self.site;
-        let lacks = |host: &usize| !site.unit(*host).holds.contains(&key);
-        let is_idle = |host: usize| !self.runs(host) || !lacks(&host);
+        let lacks = |host: &usize| !self.data(*host).holds.contains(&key);
+        let is_idle = |host: usize| !self.site.runs(host) || !lacks(&host);
         within(FOLLOWING, async || others(main).all(is_idle).then_some(())).await;
-        let strays = Vec::from_iter(others(main).filter(|host| lacks(host) || !self.runs(*host)));
+        let strays =
+            Vec::from_iter(others(main).filter(|host| lacks(host) || !self.site.runs(*host)));
         for host in &strays {
             self.wipe(*host).await;
         }
-        others(main).for_each(|host| site.unit(host).side = self.side);
+        others(main).for_each(|host| self.data(host).side = self.side);
         for host in strays {
             self.replace(host, main).await?;
         }
         let (key, _) = self.wait("a write", async || self.put(main).await).await?;
         let have =
-            async || (0..HOSTS).all(|host| site.unit(host).holds.contains(&key)).then_some(());
+            async || (0..HOSTS).all(|host| self.data(host).holds.contains(&key)).then_some(());
         self.wait("all members", have).await?;
         self.await_archive(key).await
     }
@@ -242,7 +232,7 @@ impl Operator<'_> {
         self.site.unit(host).initial = InitialCluster { hosts: hosts.collect(), is_new: false };
         self.site.unit(host).archives = self.has_archive;
         let join = async || {
-            if !self.runs(host) {
+            if !self.site.runs(host) {
                 self.start(host).await;
             }
             self.put(host).await.map(drop)

@@ -13,7 +13,7 @@ use holdfast_core::api::status::{Role, Status};
 use holdfast_core::id::{MemberId, Position};
 use holdfast_core::message::{Message, RaftKind};
 use holdfast_core::node::fact::Fact;
-use holdfast_member::driver::{Driver, DriverOrder};
+use holdfast_member::driver::{Driver, DriverInput, DriverOrder};
 use holdfast_member::telemetry::observer::Observer;
 use holdfast_sim::laws::Seen;
 use holdfast_sim::shared::{MemberLog, commands_of, is_write};
@@ -32,7 +32,7 @@ pub(super) struct SimObserver {
 }
 
 impl Observer for SimObserver {
-    fn before_turn(&self, driver: &Driver) {
+    fn before_turn(&self, driver: &Driver, _: &[DriverInput]) {
         if self.has_turned.replace(true) {
             return;
         }

@@ -3,12 +3,12 @@
 
 use holdfast_core::id::Revision;
 use holdfast_settings::config::ids;
-use holdfast_sim::shared::snapshot_file;
 use madsim::time::sleep;
 
-use super::{FOLLOWING, HOSTS, Operator, Outcome, founders, others, within};
-use crate::forgetful::backup::{Backup, Source};
-use crate::forgetful::laws::{Keys, Side};
+use super::{Backup, FOLLOWING, HOSTS, Operator, Outcome, founders, others, within};
+use crate::forgetful::laws::{HostData, Side};
+use crate::site::backup::Source;
+use crate::site::clients::Keys;
 use crate::world::settings::{InitialCluster, address};
 
 impl Operator<'_> {
@@ -40,15 +40,14 @@ impl Operator<'_> {
     }
 
     fn owed(&self) -> Keys {
-        self.site.ledger.borrow().owed(self.side)
+        self.ledger.borrow().owed(self.side)
     }
 
     async fn save_snapshot(&mut self) {
         let host = self.any_host();
-        let keys = &self.owed() & &self.site.unit(host).holds;
-        let file = self.world.hosts[host].visit(|driver| snapshot_file(driver.engine().snapshot()));
-        let file = file.await.flatten().expect("the member runs, and its disk works");
-        self.snapshot = Some(Backup { source: Source::Snapshot(file), keys });
+        let keys = &self.owed() & &self.data(host).holds;
+        let source = Source::save(&self.world.hosts[host]).await;
+        self.snapshot = Some(Backup { source: source.expect("the member serves"), keys });
     }
 
     /// Restarts the members one by one, or after an outage of all. Their units are as they were left.
@@ -106,16 +105,17 @@ impl Operator<'_> {
         }
         site.unit(host).forces = true;
         self.start(host).await;
-        let is_over = async || (!self.runs(host) || self.put(host).await.is_some()).then_some(());
+        let is_over =
+            async || (!self.site.runs(host) || self.put(host).await.is_some()).then_some(());
         self.wait("the forced start", is_over).await?;
         bucket.set_away(false);
-        if self.runs(host) && site.unit(host).archives != self.has_archive {
+        if self.site.runs(host) && site.unit(host).archives != self.has_archive {
             self.stop(host).await;
             (site.unit(host).forces, site.unit(host).archives) = (false, true);
             self.start(host).await;
-        } else if !self.runs(host) && self.rng.chance(50) && site.unit(host).accept_loss() {
+        } else if !self.site.runs(host) && self.rng.chance(50) && site.unit(host).accept_loss() {
             self.start(host).await;
-        } else if !self.runs(host) {
+        } else if !self.site.runs(host) {
             let hosts = if self.rng.chance(50) { vec![host] } else { self.in_any_order() };
             self.restore(&self.newest_of_archive()?, &hosts).await?;
         }
@@ -134,7 +134,7 @@ impl Operator<'_> {
             self.stop(survivor).await;
         }
         let archives = self.has_archive && self.rng.chance(85);
-        let side = self.side_of_founders(survivor.filter(|host| self.runs(*host)), archives);
+        let side = self.side_of_founders(survivor.filter(|host| self.site.runs(*host)), archives);
         for host in lost {
             self.found(host, side, archives).await;
             self.pause(1_000).await;
@@ -152,17 +152,15 @@ impl Operator<'_> {
         let (_, cluster) = ids::of(&self.world.settings.config(0, &founders()));
         let mut held = if archives { self.site.archived(cluster) } else { Keys::new() };
         if let Some(peer) = peer.filter(|_| cluster == self.cluster) {
-            held.extend(&self.site.unit(peer).holds);
+            held.extend(&self.data(peer).holds);
         }
         let owed = &self.owed() & &held;
-        self.site.ledger.borrow_mut().begin_side(Some(self.side).filter(|_| !owed.is_empty()), owed)
+        self.ledger.borrow_mut().begin_side(Some(self.side).filter(|_| !owed.is_empty()), owed)
     }
 
     async fn found(&self, host: usize, side: Side, archives: bool) {
-        {
-            let unit = &mut *self.site.unit(host);
-            (unit.initial, unit.side, unit.archives) = (founders(), side, archives);
-        }
+        (self.site.unit(host).initial, self.data(host).side) = (founders(), side);
+        self.site.unit(host).archives = archives;
         self.start(host).await;
     }
 
@@ -183,8 +181,7 @@ impl Operator<'_> {
         } else if self.rng.chance(30) {
             // Repeats the command for one member, once the others have recorded its first start.
             self.complete_cluster().await?;
-            let side =
-                self.site.ledger.borrow_mut().begin_side(Some(self.side), backup.keys.clone());
+            let side = self.ledger.borrow_mut().begin_side(Some(self.side), backup.keys.clone());
             self.restore_member(&backup, hosts[0], (&hosts, side), None).await?;
             self.start(hosts[0]).await;
             sleep(FOLLOWING).await;
@@ -222,7 +219,7 @@ impl Operator<'_> {
         // A larger number would put the revision ahead of the clock, where BACKUP.md promises less.
         let bump = [Some(0), Some(100)].get(self.rng.below(10) as usize).copied().flatten();
         let like = Some(self.side).filter(|_| bump.is_none());
-        let side = self.site.ledger.borrow_mut().begin_side(like, backup.keys.clone());
+        let side = self.ledger.borrow_mut().begin_side(like, backup.keys.clone());
         let is_rolling = hosts.len() == HOSTS && self.rng.chance(30);
         if !is_rolling {
             self.stop_all().await;
@@ -251,11 +248,11 @@ impl Operator<'_> {
         let (disk, config) =
             (self.world.hosts[host].disk(), self.site.unit(host).config(self.world, host));
         disk.cut_after(self.rng.between(1, 25));
-        let outcome = backup.restore(self.world, host, &config, bump);
+        let outcome = backup.source.restore(self.world, host, &config, bump);
         disk.crash();
-        self.say(format_args!("has interrupted a restore of h{host}: {outcome:?}"));
+        self.site.say(format_args!("has interrupted a restore of h{host}: {outcome:?}"));
         self.start(host).await;
-        within(FOLLOWING / 2, async || (!self.runs(host)).then_some(())).await;
+        within(FOLLOWING / 2, async || (!self.site.runs(host)).then_some(())).await;
     }
 
     async fn restore_member(
@@ -266,14 +263,20 @@ impl Operator<'_> {
         bump: Option<u64>,
     ) -> Outcome {
         self.prepare_restore(backup, host, cluster).await;
-        self.say(format_args!("has restored h{host} with --bump-revision {bump:?}"));
-        backup.restore(self.world, host, &self.site.unit(host).config(self.world, host), bump)
+        self.site.say(format_args!("has restored h{host} with --bump-revision {bump:?}"));
+        backup.source.restore(
+            self.world,
+            host,
+            &self.site.unit(host).config(self.world, host),
+            bump,
+        )
     }
 
     async fn prepare_restore(&mut self, backup: &Backup, host: usize, cluster: (&[usize], Side)) {
         self.wipe(host).await;
         let unit = &mut *self.site.unit(host);
         unit.initial = InitialCluster { hosts: cluster.0.to_vec(), is_new: true };
-        (unit.side, unit.holds, unit.archives) = (cluster.1, backup.keys.clone(), self.has_archive);
+        unit.archives = self.has_archive;
+        *self.data(host) = HostData { side: cluster.1, holds: backup.keys.clone() };
     }
 }

@@ -8,30 +8,29 @@ use holdfast_core::mvcc::memory_store::MemoryStore;
 use holdfast_core::store::Fault;
 use holdfast_member::restore::{NewState, copy, end, take_base};
 use holdfast_settings::config::{Config, ids};
-use holdfast_sim::shared::Bucket;
+use holdfast_sim::shared::{Bucket, snapshot_file};
 use holdfast_storage::engine::{EngineIdentity, Import};
 use holdfast_storage::wal::{Wal, WalIdentity};
 
-use super::laws::Keys;
 use crate::world::World;
+use crate::world::host_state::Host;
 
 const RESTORED_AT: Position = Position::new(1, 1);
 
-pub(super) struct Backup {
-    pub source: Source,
-    /// The acknowledged keys that it has. A restore of it gives up all others.
-    pub keys: Keys,
-}
-
-pub(super) enum Source {
+pub(crate) enum Source {
     Snapshot(Bytes),
     /// A state from this archive.
     Archive(Box<MemoryStore>, Bucket),
 }
 
-impl Backup {
+impl Source {
+    /// Saves a snapshot of a running member.
+    pub(crate) async fn save(host: &Host) -> Option<Source> {
+        host.visit(|driver| snapshot_file(driver.engine().snapshot())).await?.map(Source::Snapshot)
+    }
+
     /// Fills the empty disk of a host. `bump` is the value of `--bump-revision`.
-    pub(super) fn restore(
+    pub(crate) fn restore(
         &self,
         world: &World,
         host: usize,
@@ -42,7 +41,7 @@ impl Backup {
         let members = &ids::initial_members(config);
         let new =
             NewState { at: RESTORED_AT, members, removed: &[], bump: bump.filter(|by| *by > 0) };
-        let archived = match &self.source {
+        let archived = match self {
             Source::Snapshot(file) => {
                 take_base(&&file[..], &new, &mut store, &mut |_, _| ())?;
                 Revision(0)
