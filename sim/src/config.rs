@@ -89,9 +89,11 @@ impl RngPurpose {
 /// Seeds that differ by a multiple of this have the same settings and faults, but different delays.
 pub const VARIATION: u64 = 1_000_000_000_000;
 
-/// The frequency of faults. All numbers except `every` are relative weights.
+/// The frequency of faults. The numbers are relative weights.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FaultMix {
+    /// The time without faults at the beginning.
+    pub quiet: Duration,
     /// The mean time between two faults.
     pub every: Duration,
     /// Crashes of one member, by a power failure or by the end of its process.
@@ -109,6 +111,9 @@ pub struct FaultMix {
     /// Fixed combinations of faults that random choice would almost never produce.
     pub recipe: u64,
     pub members: u64,
+    /// Faults of whole machines and their networks, such as firewalls. The events world has no dials
+    /// and no packets, so only the madsim world draws them.
+    pub machine: u64,
 }
 
 /// The behaviour of clients.
@@ -538,6 +543,8 @@ fn draw_faults(rng: &mut Rng, members: usize) -> FaultMix {
         reset: weight(50) * cluster,
         recipe: (1 + weight(60)) * cluster,
         members: 0,
+        machine: 0,
+        quiet: Duration::from_secs(4),
         every: Duration::from_millis(rng.between(1_500, 5_000)),
     }
 }

@@ -21,11 +21,12 @@ use crate::traffic::operator::Goal;
 use bad_disk::BadDisks;
 use foreign_cluster::connect_foreign_member;
 use older_copy::OlderCopy;
-use schedule::{Direction, Fault, FaultKind, Mask, MemberOrder, Target, Then};
+use schedule::{Direction, Fault, FaultKind, Mask, MemberOrder, Shape, Target, Then};
 
 pub(crate) mod bad_disk;
 mod data_loss;
 mod foreign_cluster;
+mod kinds;
 mod older_copy;
 mod power_cut;
 mod process_end;
@@ -120,55 +121,42 @@ impl FaultHandler<'_> {
         self.cx.counts.faults += 1;
         let text = format!("{}: #{} {:?}", fault.kind.name(), fault.ordinal, fault.kind);
         self.cx.verifier.add_fault(text, self.cx.now(), fault.lasts);
+        let member = resolve(fault.kind.target(), self.cluster);
         let active = match fault.kind {
             FaultKind::Crash { .. } | FaultKind::PowerCut => return self.begin_crash(fault),
             FaultKind::BadDisk { .. } => return self.begin_bad_disk(place),
-            FaultKind::Pause { target, asking } => {
-                let member = resolve(target, self.cluster);
+            FaultKind::Pause { asking, .. } => {
                 match asking {
                     true => self.cluster[member].pause_after_read = Some(fault.lasts),
                     false => self.cluster.pause(member, self.cx.now().after(fault.lasts), self.cx),
                 }
                 return;
             }
-            FaultKind::Stranger { target, copy } => {
-                return connect_foreign_member(
-                    resolve(target, self.cluster),
-                    copy,
-                    self.cluster,
-                    self.cx,
-                );
+            FaultKind::Stranger { copy, .. } => {
+                return connect_foreign_member(member, copy, self.cluster, self.cx);
             }
             FaultKind::Reset { a, b } => {
                 let (a, b) = (self.cluster.present(a), self.cluster.present(b));
                 return self.cluster.disconnect(a, b, self.cx);
             }
-            FaultKind::Sever { target } => {
-                return self.traffic.break_connections(
-                    resolve(target, self.cluster),
-                    self.cluster,
-                    self.cx,
-                );
+            FaultKind::Sever { .. } => {
+                return self.traffic.break_connections(member, self.cluster, self.cx);
             }
-            FaultKind::Leave { target } => {
-                return self.cluster.begin_shutdown(
-                    resolve(target, self.cluster),
-                    fault.lasts,
-                    self.cx,
-                );
+            FaultKind::Leave { .. } => {
+                return self.cluster.begin_shutdown(member, fault.lasts, self.cx);
             }
-            FaultKind::Members(order) => return self.give_order(order),
-            FaultKind::Wipe { target } => {
-                return self.wipe(resolve(target, self.cluster), fault.lasts);
+            FaultKind::Members(order) => return self.give_order(order, member),
+            FaultKind::Wipe { .. } => {
+                return self.wipe(member, fault.lasts);
             }
-            FaultKind::ForceNew { target } => {
-                return self.force_new(resolve(target, self.cluster), fault.lasts);
+            FaultKind::ForceNew { .. } => {
+                return self.force_new(member, fault.lasts);
             }
             FaultKind::Flap { .. } => {
                 self.cx.after(Duration::ZERO, Event::FaultStep { fault: place, on: true });
                 return;
             }
-            _ => self.begin_lasting(fault),
+            _ => self.begin_lasting(fault, member),
         };
         self.cluster.cut(&active.cuts);
         self.faults.active.insert(place, active);
@@ -181,92 +169,73 @@ impl FaultHandler<'_> {
         }
     }
 
-    fn give_order(&mut self, order: MemberOrder) {
+    fn give_order(&mut self, order: MemberOrder, member: usize) {
         let goal = match order {
-            MemberOrder::Replace(target) => Goal::Replace(resolve(target, self.cluster)),
+            MemberOrder::Replace(_) => Goal::Replace(member),
             // During damage, the member to be removed may have the only good copy of some data.
             MemberOrder::Remove(_) if self.faults.has_damage() => return,
-            MemberOrder::Remove(target) => Goal::Remove(resolve(target, self.cluster)),
-            MemberOrder::Move(target) => Goal::Move(resolve(target, self.cluster)),
+            MemberOrder::Remove(_) => Goal::Remove(member),
+            MemberOrder::Move(_) => Goal::Move(member),
             MemberOrder::Grow => Goal::Grow,
             MemberOrder::Return => Goal::Return,
         };
         self.traffic.operator().add_goal(goal);
     }
 
-    fn begin_lasting(&mut self, fault: Fault) -> Active {
+    fn begin_lasting(&mut self, fault: Fault, member: usize) -> Active {
         match fault.kind {
-            FaultKind::Isolate { target, direction } => {
-                let member = resolve(target, self.cluster);
-                let cuts = links_around(member, direction, self.cluster);
+            FaultKind::Partition { shape, .. } => {
+                let places = self.cluster.len();
+                let cuts = shape.links(member, places, &Vec::from_iter(0..places));
                 Active { member, cuts, ..Active::default() }
             }
-            FaultKind::Split { side } => {
-                let inside = |n: usize| side & (1 << n) != 0;
-                let all = 0..self.cluster.len();
-                let pairs = all.clone().flat_map(|a| all.clone().map(move |b| (a, b)));
-                let cuts = pairs.filter(|(a, b)| inside(*a) != inside(*b)).collect();
-                Active { cuts, ..Active::default() }
-            }
-            FaultKind::SlowDisk { target, factor } => {
-                let member = resolve(target, self.cluster);
+            FaultKind::SlowDisk { factor, .. } => {
                 self.cluster[member].disk.set_slowdown(factor);
                 Active { member, disk: true, ..Active::default() }
             }
-            FaultKind::SlowLinks { target, bytes_per_ms } => self.slow_links(target, bytes_per_ms),
-            FaultKind::FullDisk { target } => {
-                let member = resolve(target, self.cluster);
+            FaultKind::SlowLinks { bytes_per_ms, .. } => self.slow_links(member, bytes_per_ms),
+            FaultKind::FullDisk { .. } => {
                 let slot = &mut self.cluster[member];
                 slot.disk.set_capacity(slot.disk.used());
                 slot.full = true;
                 self.cx.see(&Seen::Full { member });
                 Active { member, disk: true, ..Active::default() }
             }
-            FaultKind::Drift { target, rate } => {
-                let member = resolve(target, self.cluster);
+            FaultKind::Drift { rate, .. } => {
                 self.cluster.set_rate(member, rate, self.cx);
                 Active { member, clock: true, ..Active::default() }
             }
             FaultKind::StaleLeader { rate, pause, repeats } => {
-                let member = resolve(Target::Leader(0), self.cluster);
                 self.cluster.set_rate(member, rate, self.cx);
                 self.cluster.pause(member, self.cx.now().after(pause), self.cx);
                 if repeats {
                     self.cluster.repeat_reads(member, fault.lasts, self.cx);
                 }
                 self.traffic.redirect_every_second_client(member);
-                let cuts = links_around(member, Direction::Both, self.cluster);
+                let cuts = links_around(member, self.cluster);
                 Active { member, cuts, clock: true, ..Active::default() }
             }
-            FaultKind::Storm => {
-                let member = resolve(Target::Leader(0), self.cluster);
-                let cuts = links_around(member, Direction::Both, self.cluster);
+            FaultKind::Storm | FaultKind::OlderCopy { .. } => {
+                let cuts = links_around(member, self.cluster);
                 Active { member, cuts, ..Active::default() }
             }
-            FaultKind::OlderCopy { target, .. } => {
-                let member = resolve(target, self.cluster);
-                let cuts = links_around(member, Direction::Both, self.cluster);
-                Active { member, cuts, ..Active::default() }
-            }
-            FaultKind::LeftBehind { target, both, then } => {
-                let member = resolve(target, self.cluster);
-                let mut cuts = links_around(member, Direction::Both, self.cluster);
+            FaultKind::LeftBehind { both, then, .. } => {
+                let mut cuts = links_around(member, self.cluster);
                 if both {
                     let other =
                         resolve(Target::Follower((member + 1) % self.cluster.len()), self.cluster);
-                    cuts.extend(links_around(other, Direction::Both, self.cluster));
+                    cuts.extend(links_around(other, self.cluster));
                     cuts.sort_unstable();
                     cuts.dedup();
                 }
                 Active { member, cuts, then: Some(then), ..Active::default() }
             }
-            _ => Active::default(),
+            other => unreachable!("{other:?} has no state, or only the madsim world draws it"),
         }
     }
 
-    fn slow_links(&mut self, target: Target, bytes_per_ms: u64) -> Active {
-        let member = resolve(target, self.cluster);
-        let slow_links = links_around(member, Direction::Both, self.cluster);
+    fn slow_links(&mut self, member: usize, bytes_per_ms: u64) -> Active {
+        let slow_links = links_around(member, self.cluster);
         let quality = Quality { bytes_per_ms, ..self.cx.config.peers.clone() };
         for (from, to) in &slow_links {
             self.cluster.network.link(*from, *to).set_quality(quality.clone());
@@ -322,7 +291,7 @@ impl FaultHandler<'_> {
     /// A member that installs a snapshot is cut off, and its disk becomes slow.
     pub(crate) fn stall(&mut self, member: usize, place: usize) {
         self.cx.say(|| format!("m{member} installs a snapshot, and is cut off"));
-        let cuts = links_around(member, Direction::Both, self.cluster);
+        let cuts = links_around(member, self.cluster);
         self.cluster.cut(&cuts);
         self.cluster[member].disk.set_slowdown(300);
         self.faults.active.insert(place, Active { member, cuts, disk: true, ..Active::default() });
@@ -350,7 +319,7 @@ impl FaultHandler<'_> {
         }
         if on {
             let member = resolve(target, self.cluster);
-            let cuts = links_around(member, Direction::Both, self.cluster);
+            let cuts = links_around(member, self.cluster);
             self.cluster.cut(&cuts);
             self.faults.active.insert(place, Active { member, cuts, ..Active::default() });
         }
@@ -426,23 +395,12 @@ fn resolve(target: Target, cluster: &Cluster) -> usize {
 }
 
 /// The links between a member and all others.
-pub(crate) fn links_around(
-    member: usize,
-    direction: Direction,
-    cluster: &Cluster,
-) -> Vec<(usize, usize)> {
-    let peers = (0..cluster.len()).filter(|peer| *peer != member);
-    peers
-        .flat_map(|peer| match direction {
-            Direction::Both => vec![(member, peer), (peer, member)],
-            Direction::In => vec![(peer, member)],
-            Direction::Out => vec![(member, peer)],
-        })
-        .collect()
+pub(crate) fn links_around(member: usize, cluster: &Cluster) -> Vec<(usize, usize)> {
+    Shape::Isolate(Direction::Both).links(member, cluster.len(), &[])
 }
 
 /// The lowest rate of any clock, including clocks that a fault changes.
-pub(crate) fn slowest_clock(swarm: &SeedConfig, faults: &[Fault]) -> u64 {
+pub fn slowest_clock(swarm: &SeedConfig, faults: &[Fault]) -> u64 {
     let of_faults = faults.iter().filter_map(|fault| match fault.kind {
         FaultKind::Drift { rate, .. } | FaultKind::StaleLeader { rate, .. } => Some(rate),
         _ => None,

@@ -1,4 +1,4 @@
-//! Carries out the faults of a [`schedule`]. Each fault is a task that begins and ends it.
+//! Carries out the faults of the schedule. Each fault is a task that begins and ends it.
 //!
 //! Faults of processes, links, clocks and of the speed of disks overlap freely. Faults that destroy
 //! data, and changes of the membership, run one at a time, and each lasts until the cluster has
@@ -8,17 +8,17 @@
 
 mod bad_disks;
 mod lost_data;
-pub(crate) mod schedule;
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use holdfast_core::machine;
 use holdfast_core::support::rng::Rng;
 use holdfast_host::start::control::Stop;
-use holdfast_sim::config::RngPurpose;
+use holdfast_sim::config::{RngPurpose, SeedConfig};
 use holdfast_sim::faults::rules;
-use holdfast_sim::faults::schedule::{Direction, Target, When};
+use holdfast_sim::faults::schedule::{
+    self, BadDisk, Direction, Fault, FaultKind, MemberOrder, Shape, Target, Then, When,
+};
 use holdfast_sim::hardware::clock::Clock;
 use holdfast_sim::laws::Seen;
 use madsim::net::NetSim;
@@ -31,7 +31,8 @@ use crate::operator::Operator;
 use crate::world::host_state::Host;
 use crate::world::settings::{CLIENTS, address};
 use crate::world::{TICK, World, truth};
-use schedule::{Fault, Kind, Shape};
+
+const ISOLATED: Shape = Shape::Isolate(Direction::Both);
 
 struct Injection<'a> {
     world: &'a World,
@@ -40,21 +41,35 @@ struct Injection<'a> {
     rng: Rng,
 }
 
+/// The faults of a seed, without those that this world cannot carry out.
+pub(crate) fn schedule(config: &SeedConfig) -> Vec<Fault> {
+    let is_possible = |fault: &Fault| match fault.kind {
+        // madsim's links have no bandwidth, and its checkers need one good copy of all data.
+        FaultKind::SlowLinks { .. } | FaultKind::BadDisk { what: BadDisk::Ruin, .. } => false,
+        // A host keeps its address, and belongs to one cluster.
+        FaultKind::Members(MemberOrder::Move(_) | MemberOrder::Return) => false,
+        FaultKind::Stranger { .. } => false,
+        // The recovery has its own (`run.rs`).
+        FaultKind::FinalPowerCut => false,
+        _ => true,
+    };
+    let faults = schedule::schedule(config).into_iter().filter(is_possible);
+    faults.zip(0..).map(|(fault, ordinal)| Fault { ordinal, ..fault }).collect()
+}
+
 /// Carries out a fault whose time has come. `alone` is the lock of the faults that run one at a time.
 pub(crate) async fn inject(world: &World, fault: Fault, alone: &Mutex<()>) {
+    use FaultKind::{ForceNew, Members, OlderCopy, Wipe};
     let is_alone = match fault.kind {
-        Kind::BadDisk(what) => rules::destroys_data(what),
-        Kind::OlderCopy | Kind::LostDisk | Kind::ForceNew | Kind::Grow { .. } | Kind::Shrink => {
-            true
-        }
-        _ => false,
+        FaultKind::BadDisk { what, .. } => rules::destroys_data(what),
+        kind => matches!(kind, OlderCopy { .. } | Wipe { .. } | ForceNew { .. } | Members(_)),
     };
     let _turn = if is_alone { Some(alone.lock().await) } else { None };
     if !world.is_chaos() || is_alone && !agreed(world).await {
         return;
     }
     let rng = RngPurpose::Ties.rng(world.config.seed).fork(u64::from(fault.ordinal));
-    let host = resolve(world, fault.target);
+    let host = resolve(world, fault);
     world.note(format_args!("fault {fault}: h{}", host.number));
     world.count(|counts| counts.faults += 1);
     let member = host.member().map_or(String::new(), |member| format!(", m{member}"));
@@ -64,9 +79,12 @@ pub(crate) async fn inject(world: &World, fault: Fault, alone: &Mutex<()>) {
     Injection { world, fault, host, rng }.run().await;
 }
 
-/// Picks the host that a target means, among the hosts that are in use.
-fn resolve(world: &World, target: Target) -> &Host {
+/// Picks the host that a fault hits, among the hosts that are in use.
+fn resolve(world: &World, fault: Fault) -> &Host {
+    let target = fault.kind.target();
     let (Target::Member(wanted) | Target::Leader(wanted) | Target::Follower(wanted)) = target;
+    // Targets name founders. Every second fault begins behind them, so that new members are hit, too.
+    let wanted = (wanted + fault.ordinal as usize % 2 * world.config.members) % world.hosts.len();
     let leader = world.leader().map(|host| host.number);
     let fits = |host: &&Host| match target {
         Target::Member(_) => true,
@@ -106,9 +124,11 @@ impl<'a> Injection<'a> {
     async fn run(mut self) {
         let Injection { world, host, fault: Fault { lasts, .. }, .. } = self;
         match self.fault.kind {
-            Kind::Crash { power, when, again } => self.crash(power, when, again).await,
-            Kind::PowerCut => world.hosts.iter().for_each(|host| crash(world, host, true, lasts)),
-            Kind::Stop => {
+            FaultKind::Crash { power, when, again, .. } => self.crash(power, when, again).await,
+            FaultKind::PowerCut => {
+                world.hosts.iter().for_each(|host| crash(world, host, true, lasts));
+            }
+            FaultKind::Leave { .. } => {
                 let state = &mut *host.state.borrow_mut();
                 state.down_until = truth().after(lasts);
                 if let Some(process) = &mut state.process {
@@ -116,47 +136,83 @@ impl<'a> Injection<'a> {
                     process.control.stop(Stop::Orderly);
                 }
             }
-            Kind::Pause => {
-                Handle::current().pause(host.node());
-                world.endure(lasts).await;
-                Handle::current().resume(host.node());
+            FaultKind::Pause { .. } => self.pause(lasts).await,
+            FaultKind::Partition { shape, .. } => self.cut(shape, lasts).await,
+            FaultKind::Flap { .. } => self.flap().await,
+            FaultKind::Loss { percent, delay } => self.lose_packets(percent, delay).await,
+            FaultKind::Reset { .. } => world.network.reset_peers(address(host.number)),
+            FaultKind::Sever { .. } => {
+                world.network.reset(|own, remote| (own, remote) == (address(host.number), CLIENTS));
             }
-            Kind::Partition(shape) => self.cut(shape, lasts).await,
-            Kind::Flap => self.flap().await,
-            Kind::Loss { percent, delay } => self.lose_packets(percent, delay).await,
-            Kind::Reset { of_clients } => world.network.reset(|own, remote| {
-                own == address(host.number) && (remote == CLIENTS) == of_clients
-            }),
-            Kind::Firewall(firewall) => {
+            FaultKind::Firewall { firewall, .. } => {
                 world.network.raise(address(host.number), firewall);
                 world.endure(lasts).await;
                 world.network.lower(address(host.number), firewall);
             }
-            Kind::Drift { rate } => {
-                host.clock.borrow_mut().set_rate(truth(), rate);
-                world.endure(lasts).await;
-                host.clock.borrow_mut().set_rate(truth(), world.config.rates[host.number]);
-            }
-            Kind::Jump => {
+            FaultKind::Drift { rate, .. } => self.drift(rate).await,
+            FaultKind::Jump { .. } => {
                 let ahead = host.clock.borrow().read(truth()) + lasts * 10;
                 host.clock.replace(Clock::new(truth(), ahead, world.config.rates[host.number]));
             }
-            Kind::SlowDisk { factor } => {
+            FaultKind::StaleLeader { rate, pause, .. } => {
+                tokio::join!(self.cut(ISOLATED, lasts), self.drift(rate), self.pause(pause));
+            }
+            FaultKind::Storm => _ = tokio::join!(self.cut(ISOLATED, lasts), self.storm()),
+            FaultKind::LeftBehind { then: Then::Crash, .. } => {
+                self.crash(true, When::Receiving, 0).await;
+            }
+            FaultKind::LeftBehind { .. } => self.cut(ISOLATED, lasts).await,
+            FaultKind::SlowDisk { factor, .. } => {
                 host.disk().set_slowdown(factor);
                 world.endure(lasts).await;
                 host.disk().set_slowdown(1);
             }
-            Kind::FullDisk => self.fill_disk().await,
-            Kind::BadDisk(what) => self.spoil_disk(what).await,
-            Kind::OlderCopy => self.bring_back_copy().await,
-            Kind::LostDisk => self.lose_disk().await,
-            Kind::ForceNew => self.force_new().await,
-            Kind::Grow { is_learner } => self.grow(is_learner).await,
-            Kind::Shrink => {
-                if let Some(id) = host.id().filter(|_| self.voters() > 2) {
-                    self.operator().remove(id).await;
-                }
+            FaultKind::FullDisk { .. } => self.fill_disk().await,
+            FaultKind::BadDisk { what, .. } => self.spoil_disk(what).await,
+            FaultKind::OlderCopy { .. } => self.bring_back_copy().await,
+            FaultKind::Wipe { .. } => self.lose_disk().await,
+            FaultKind::ForceNew { .. } => self.force_new().await,
+            FaultKind::Members(order) => self.change_members(order).await,
+            other => unreachable!("`schedule` leaves out {other:?}"),
+        }
+    }
+
+    async fn pause(&self, lasts: Duration) {
+        Handle::current().pause(self.host.node());
+        self.world.endure(lasts).await;
+        Handle::current().resume(self.host.node());
+    }
+
+    async fn drift(&self, rate: u64) {
+        let Injection { world, host, .. } = *self;
+        host.clock.borrow_mut().set_rate(truth(), rate);
+        world.endure(self.fault.lasts).await;
+        host.clock.borrow_mut().set_rate(truth(), world.config.rates[host.number]);
+    }
+
+    /// Briefly cuts the power of the other hosts, one after the other, while they elect a leader.
+    async fn storm(&self) {
+        let (world, end, mut rng) = (self.world, truth().after(self.fault.lasts), self.rng.fork(0));
+        world.endure(world.config.limits.election_timeout).await;
+        while world.is_chaos() && truth() < end {
+            let struck = &world.hosts[rng.below(world.hosts.len() as u64) as usize];
+            if struck.number != self.host.number {
+                crash(world, struck, true, TICK * 2);
             }
+            sleep(world.config.limits.election_timeout * rng.between(2, 50) as u32 / 100).await;
+        }
+    }
+
+    async fn change_members(&mut self, order: MemberOrder) {
+        if !matches!(order, MemberOrder::Remove(_)) {
+            let is_learner = self.rng.chance(70);
+            self.grow(is_learner).await;
+        }
+        let may_remove = order != MemberOrder::Grow && self.voters() > 2;
+        if let Some(id) = self.host.id().filter(|_| may_remove)
+            && (matches!(order, MemberOrder::Remove(_)) || agreed(self.world).await)
+        {
+            self.operator().remove(id).await;
         }
     }
 
@@ -190,7 +246,7 @@ impl<'a> Injection<'a> {
             When::Writing => host.state.borrow_mut().crash_at_write = Some((power, lasts)),
             When::Receiving => {
                 // The member must lag so far that it needs a snapshot.
-                self.cut(Shape::Isolate(Direction::Both), lasts).await;
+                self.cut(ISOLATED, lasts).await;
                 let end = truth().after(lasts * 2);
                 while world.is_chaos() && truth() < end {
                     match host.visit(|driver| driver.engine().is_receiving()).await {
@@ -207,37 +263,17 @@ impl<'a> Injection<'a> {
     }
 
     async fn cut(&self, shape: Shape, lasts: Duration) {
-        let is_used =
-            |ip| self.world.hosts.iter().any(|n| n.is_in_use() && address(n.number) == ip);
-        let mut links = self.links(shape);
+        let (hosts, target) = (&self.world.hosts, self.host.number);
+        let used = Vec::from_iter((0..hosts.len()).filter(|host| hosts[*host].is_in_use()));
+        let mut links = shape.links(target, hosts.len(), &used);
         // If the shape cuts no link in use, as with a ring of three, isolate the target.
-        if !links.iter().any(|(from, to)| is_used(*from) && is_used(*to)) {
-            links = self.links(Shape::Isolate(Direction::Both));
+        if !links.iter().any(|(from, to)| used.contains(from) && used.contains(to)) {
+            links = ISOLATED.links(target, hosts.len(), &used);
         }
+        let links = Vec::from_iter(links.iter().map(|(from, to)| (address(*from), address(*to))));
         self.world.network.set_cut(&links, true);
         self.world.endure(lasts).await;
         self.world.network.set_cut(&links, false);
-    }
-
-    /// The links of a partition, as sender and receiver.
-    fn links(&self, shape: Shape) -> Vec<(IpAddr, IpAddr)> {
-        let (hosts, target) = (self.world.hosts.len(), self.host.number);
-        let used: Vec<usize> = (0..hosts).filter(|n| self.world.hosts[*n].is_in_use()).collect();
-        let follows = |a, b| used.iter().cycle().skip_while(|n| **n != a).nth(1) == Some(&b);
-        let is_cut = |(from, to): &(usize, usize)| match shape {
-            Shape::Isolate(direction) => {
-                *from == target && direction != Direction::In
-                    || *to == target && direction != Direction::Out
-            }
-            Shape::Bridge(_) if [*from, *to].contains(&target) => false,
-            Shape::Split(side) | Shape::Bridge(side) => (side >> from ^ side >> to) & 1 == 1,
-            Shape::Ring if !used.contains(from) || !used.contains(to) => false,
-            Shape::Ring => !follows(*from, *to) && !follows(*to, *from),
-            Shape::Random(links) => links >> ((from * hosts + to) % 64) & 1 == 1,
-        };
-        let all = (0..hosts).flat_map(|from| (0..hosts).map(move |to| (from, to)));
-        let cut = all.filter(|(from, to)| from != to).filter(is_cut);
-        cut.map(|(from, to)| (address(from), address(to))).collect()
     }
 
     async fn flap(&mut self) {
@@ -245,7 +281,7 @@ impl<'a> Injection<'a> {
         while world.is_chaos() && truth() < end {
             let timeout = world.config.limits.election_timeout;
             let [away, back] = [(); 2].map(|()| timeout * self.rng.between(50, 150) as u32 / 100);
-            self.cut(Shape::Isolate(Direction::Both), away).await;
+            self.cut(ISOLATED, away).await;
             world.endure(back).await;
         }
     }

@@ -20,7 +20,7 @@ use std::rc::{Rc, Weak};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
-use holdfast_core::support::rng::Rng;
+pub(crate) use holdfast_sim::faults::schedule::Firewall;
 use holdfast_sim::hardware::clock::Moment;
 use madsim::net::{NetSim, TcpStream};
 use madsim::task::NodeId;
@@ -44,21 +44,6 @@ struct Links {
     ends: Vec<Weak<RefCell<End>>>,
     /// When a dial has last succeeded, by dialler and acceptor.
     dials: BTreeMap<(IpAddr, IpAddr), Moment>,
-}
-
-/// The firewall of one machine. It stops only dials between members (law 4).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Firewall {
-    /// Whether it blocks connections to its machine. Otherwise it blocks those from its machine.
-    pub is_inbound: bool,
-    /// Whether a stopped dial gets no answer. Otherwise the dial is refused.
-    pub is_silent: bool,
-}
-
-impl Firewall {
-    pub(crate) fn draw(rng: &mut Rng) -> Firewall {
-        Firewall { is_inbound: rng.chance(60), is_silent: rng.chance(50) }
-    }
 }
 
 impl Links {

@@ -20,8 +20,9 @@ use holdfast_core::api::status::Role;
 use holdfast_settings::config::{Config, ids};
 use holdfast_sim::clients::workload::Client;
 use holdfast_sim::clients::workload::watch::WatchClient;
-use holdfast_sim::config::{RngPurpose, SeedConfig};
-use holdfast_sim::faults::schedule::Mask;
+use holdfast_sim::config::{FaultMix, RngPurpose, SeedConfig};
+use holdfast_sim::faults::schedule::{Fault, FaultKind, Mask};
+use holdfast_sim::faults::slowest_clock;
 use holdfast_sim::hardware::clock::{Moment, RATE_TRUE};
 use holdfast_sim::laws::kv::k1b_register_search::search_all;
 use holdfast_sim::laws::{Checkers, Seen, Violation};
@@ -33,7 +34,7 @@ use madsim::runtime::{Handle, Runtime};
 use madsim::task::spawn_local;
 use madsim::time::sleep;
 
-use crate::faults::schedule::{Fault, Kind, schedule};
+use crate::faults::schedule;
 use crate::network::Firewall;
 use crate::world::host_state::Host;
 use crate::world::settings::{CLIENTS, InitialCluster, Settings, address};
@@ -62,6 +63,9 @@ fn config_of(seed: u64) -> SeedConfig {
     // Clients pause longer, because a request costs much more here than in the events world, and
     // the faults matter more.
     config.work.think *= 3;
+    // Faults begin while the cluster is still being founded.
+    let (quiet, every) = (Duration::ZERO, config.faults.every * 2 / 3);
+    config.faults = FaultMix { quiet, every, machine: 6, ..config.faults };
     // Settings are looked up by member number, and each new id gets a new number. So provide enough
     // of them.
     config.edges = config.edges.into_iter().cycle().take(MEMBERS_MAX).collect();
@@ -188,14 +192,10 @@ pub(crate) fn new_world(
     let hosts: Vec<Host> = (0..config.work.places).map(|host| Host::new(host, &config)).collect();
     let founders =
         Vec::from_iter((0..config.members).map(|host| founder(&config, &settings, host)));
-    let drifts = faults.iter().filter_map(|fault| match fault.kind {
-        Kind::Drift { rate } => Some(rate),
-        _ => None,
-    });
-    let slowest = config.rates.iter().copied().chain(drifts).fold(RATE_TRUE, u64::min);
+    let slowest = slowest_clock(&config, faults);
     let checkers = Checkers::new(options.only).continue_after_violation(options.all);
     let mut verifier = Verifier::new(checkers, &ids::initial_members(&founders[0]), slowest);
-    if faults.iter().any(|fault| fault.kind == Kind::Jump) {
+    if faults.iter().any(|fault| matches!(fault.kind, FaultKind::Jump { .. })) {
         // Switches clock drifts off, so that `SeedConfig::rate_max` is the highest of these rates.
         config.faults.clock = 0;
         config.rates.push(RATE_OF_JUMPS);

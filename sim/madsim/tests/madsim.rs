@@ -63,20 +63,20 @@ fn clumsy_operators_break_no_law_and_reach_the_required_coverage() {
     }
 }
 
-/// Replays the first seed that cuts a member off for eight seconds, without its other faults.
+/// Replays the first seed that cuts a member off for six seconds, without its other faults.
 #[cfg(madsim)]
 #[test]
 fn a_partition_silences_connections() {
-    let is_long = |fault: &String| fault.contains("Isolate(Both)") && fault.contains(" for 8.");
+    let is_long = |fault: &String| fault.contains("Isolate(Both)") && fault.contains(" for 6.");
     let of_seed = |seed| {
         let number = (holdfast_madsim::MADSIM.faults)(seed).iter().position(is_long)?;
         let members = holdfast_sim::config::SeedConfig::draw_over_http2(seed).members;
         (members > 1 && (3..8).contains(&number)).then_some((seed, number))
     };
     let (seed, number) = (0..).find_map(of_seed).expect("the seeds have no end");
-    let mask = format!("0-{},{}-99", number - 1, number + 1);
+    let mask = format!("0-{},{}-999", number - 1, number + 1);
     let trace = madsim(&["replay", &seed.to_string(), "--mask", &mask, "--verbose"]);
-    assert!(trace.contains(" Partition(") && trace.contains(" 1 faults, 0 crashes"), "{trace}");
+    assert!(trace.contains(" Partition {") && trace.contains(" 1 faults, 0 crashes"), "{trace}");
     assert!(trace.contains("no sign of life for 5 s"), "{trace}");
 }
 

@@ -30,7 +30,7 @@ use std::time::Duration;
 use holdfast_core::api::status::Role;
 use holdfast_core::id::{MemberId, Position, Term};
 
-use super::schedule::{Direction, FaultKind};
+use super::schedule::FaultKind;
 use super::{FaultHandler, Faults, links_around, rules};
 use crate::cluster::shown_entries::ShownEntries;
 use crate::cluster::slot::Slot;
@@ -132,7 +132,7 @@ impl FaultHandler<'_> {
     pub(super) fn end_of_copy(&mut self, place: usize, early: bool) {
         let Some(member) = self.copied_member() else { return };
         if early && let Some(absent) = self.another_follower(member) {
-            let cuts = links_around(absent, Direction::Both, self.cluster);
+            let cuts = links_around(absent, self.cluster);
             self.cluster.cut(&cuts);
             let copy = self.faults.older_copy.as_mut().expect("it was just found");
             (copy.cuts, copy.early) = (cuts, true);
@@ -226,7 +226,7 @@ impl FaultHandler<'_> {
         }
         if !self.has_committed_past(term, last) {
             let Some(leader) = self.leader_of(Some(term)) else { return false };
-            let mut cuts = links_around(member, Direction::Both, self.cluster);
+            let mut cuts = links_around(member, self.cluster);
             cuts.retain(|link| *link != (member, leader) && *link != (leader, member));
             self.cluster.cut(&cuts);
             let copy = self.faults.older_copy.as_mut().expect("it was just looked at");

@@ -4,7 +4,7 @@
 //! number and random generator. So a [`Mask`] can leave out any fault without changing the others,
 //! which makes it possible to shrink a failure to the faults that it needs.
 //!
-//! `faults.rs` carries out the faults.
+//! Both worlds use this schedule, each with its own [`FaultMix`](crate::config::FaultMix).
 //!
 //! Laws:
 //!  1. `schedule(swarm)[n]` depends only on the seed's configuration `swarm` and on `n`.
@@ -14,247 +14,23 @@
 //! Worked example: fault 4 cuts off the leader for 3.2 s. A mask of faults 0 to 3 does not change
 //! it.
 
-use std::fmt;
 use std::time::Duration;
 
 use holdfast_core::support::rng::Rng;
 pub use holdfast_sim_common::shrink::Mask;
 
+pub use super::kinds::{
+    Direction, Fault, FaultKind, Firewall, MemberOrder, Shape, Target, Then, When,
+};
 use crate::config::{RATE_FASTEST, RngPurpose, SeedConfig};
 use crate::hardware::clock::{Moment, RATE_TRUE};
 pub use bad_disks::{BadDisk, Damage, Failure, Files};
 
 mod bad_disks;
 
-/// The member that a fault hits. Roles are looked up when the fault begins.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Target {
-    Member(usize),
-    /// The leader with the highest term. If there is no leader, the member with this index.
-    Leader(usize),
-    /// The member with this index, or another one if that member leads.
-    Follower(usize),
-}
-
-/// The directions in which a member is cut off.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Direction {
-    Both,
-    /// The member receives nothing, but can send.
-    In,
-    /// The member can receive, but nothing that it sends arrives.
-    Out,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum When {
-    Now,
-    Writing,
-    Receiving,
-}
-
-/// A membership change for the operator.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MemberOrder {
-    /// Adds a new member, and removes this one.
-    Replace(Target),
-    Remove(Target),
-    /// Changes the peer URLs of this member.
-    Move(Target),
-    /// Adds a new voter.
-    Grow,
-    /// Tries to add a removed member again, which must fail.
-    Return,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FaultKind {
-    /// A member crashes, and restarts after the duration of the fault.
-    Crash {
-        target: Target,
-        /// Whether the machine loses its power. Otherwise only the process ends.
-        power: bool,
-        when: When,
-        /// The number of restarts during which the power fails again.
-        again: u8,
-    },
-    /// All members lose their power.
-    PowerCut,
-    /// The next member that writes loses its power during the write. This happens only if, after
-    /// all other faults, no crash has interrupted or lost a write.
-    FinalPowerCut,
-    /// A member's process is paused, but its clock continues.
-    Pause {
-        target: Target,
-        /// Whether the pause begins right after the member has asked the others to confirm a read.
-        /// The member later receives their answers together with new requests from clients.
-        asking: bool,
-    },
-    /// A member is cut off from the others.
-    Isolate {
-        target: Target,
-        direction: Direction,
-    },
-    /// A partition separates the members in the bit set from all others.
-    Split {
-        /// The bit set of the members on one side.
-        side: u32,
-    },
-    /// A member is cut off repeatedly, at intervals of about an election timeout.
-    Flap {
-        target: Target,
-    },
-    SlowDisk {
-        target: Target,
-        /// The factor by which operations take longer.
-        factor: u32,
-    },
-    FullDisk {
-        target: Target,
-    },
-    /// The links between a member and the others have little bandwidth.
-    SlowLinks {
-        target: Target,
-        bytes_per_ms: u64,
-    },
-    Drift {
-        target: Target,
-        rate: u64,
-    },
-    /// The operator changes the membership. This is not a fault, but it disturbs the cluster.
-    Members(MemberOrder),
-    /// A member loses its disk, and restarts under its old id with an empty one. This happens to
-    /// one member at a time. The others must know its birth (the random id of its data directory),
-    /// or they would mistake it for a new member.
-    Wipe {
-        target: Target,
-    },
-    /// All members except one are lost for ever, and the operator forces a new cluster with the
-    /// last one. This member has all entries that any member has applied, so no data may be missing
-    /// afterwards.
-    ForceNew {
-        /// The member that remains, if it has all applied entries.
-        target: Target,
-    },
-    Reset {
-        a: usize,
-        b: usize,
-    },
-    /// A copy of a member, with the id of another cluster, connects to a member.
-    Stranger {
-        /// The member that it connects to.
-        target: Target,
-        /// The member that was copied.
-        copy: usize,
-    },
-    /// Over HTTP/2 only: the connections of a member's clients break.
-    Sever {
-        target: Target,
-    },
-    /// Over HTTP/2 only: a member is told to stop. It hands over the leadership, ends its streams
-    /// and connections, and restarts after the duration of the fault.
-    Leave {
-        target: Target,
-    },
-    /// A fixed combination: the leader is cut off from the members, but not from its clients. Its
-    /// clock slows down, and it pauses. If it confirmed reads alone, clients would read old data.
-    StaleLeader {
-        /// The rate of its clock.
-        rate: u64,
-        /// The duration of the pause at the beginning.
-        pause: Duration,
-        /// Whether the messages of the last confirmed read reach the leader again, late.
-        repeats: bool,
-    },
-    /// A member's disk becomes an older copy of itself. At first the member is cut off, so that its
-    /// log has entries that no other member has. Then its disk is copied, and the member continues.
-    /// After the duration of the fault, it restarts with the copy.
-    OlderCopy {
-        target: Target,
-        /// Whether the member returns before the others have committed entries without it. Another
-        /// follower was cut off, and lacks entries that the returning member had acknowledged. The
-        /// leader crashes as soon as it has told the returning member of these entries.
-        early: bool,
-    },
-    /// A fixed combination: the leader is cut off. While the others elect a new one, they briefly
-    /// lose their power, one after the other. A member that has not saved its vote would vote
-    /// twice.
-    Storm,
-    /// A fixed combination: a follower is away for so long that it needs a snapshot, and may crash
-    /// while it receives one.
-    LeftBehind {
-        target: Target,
-        /// Whether another follower is away for the same time.
-        both: bool,
-        /// What happens to the follower after its return.
-        then: Then,
-    },
-    /// A disk damages durable data, or fails.
-    BadDisk {
-        /// The member, unless the fault hits all members.
-        target: Target,
-        what: BadDisk,
-    },
-}
-
-impl FaultKind {
-    /// The label of such faults in the HTML report.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            FaultKind::Crash { .. } => "crash",
-            FaultKind::PowerCut | FaultKind::FinalPowerCut => "power cut",
-            FaultKind::Pause { .. } => "pause",
-            FaultKind::Isolate { .. } | FaultKind::Split { .. } => "partition",
-            FaultKind::Flap { .. } => "flapping link",
-            FaultKind::SlowDisk { .. } => "slow disk",
-            FaultKind::FullDisk { .. } => "full disk",
-            FaultKind::SlowLinks { .. } => "slow links",
-            FaultKind::Drift { .. } => "clock drift",
-            FaultKind::Members(_) => "membership change",
-            FaultKind::Wipe { .. } => "lost disk",
-            FaultKind::ForceNew { .. } => "forced new cluster",
-            FaultKind::Reset { .. } | FaultKind::Sever { .. } => "connection reset",
-            FaultKind::Stranger { .. } => "foreign member",
-            FaultKind::Leave { .. } => "orderly stop",
-            FaultKind::StaleLeader { .. } => "stale leader",
-            FaultKind::OlderCopy { .. } => "older copy of a disk",
-            FaultKind::Storm => "crashes in an election",
-            FaultKind::LeftBehind { .. } => "lagging follower",
-            FaultKind::BadDisk { .. } => "bad disk",
-        }
-    }
-}
-
-/// What happens to a follower that needs a snapshot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Then {
-    /// It receives the snapshot.
-    Nothing,
-    /// It loses its power while it receives the snapshot.
-    Crash,
-    /// It is cut off again while it installs the snapshot, and its disk is so slow that this takes
-    /// longer than an election timeout.
-    Stall,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Fault {
-    pub ordinal: u32,
-    pub at: Moment,
-    pub lasts: Duration,
-    pub kind: FaultKind,
-}
-
-impl fmt::Display for Fault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "#{} {} {:?} for {:?}", self.ordinal, self.at, self.kind, self.lasts)
-    }
-}
-
 pub fn schedule(swarm: &SeedConfig) -> Vec<Fault> {
     let root = RngPurpose::Faults.rng(swarm.seed).fork(1);
-    let quiet = Duration::from_secs(4);
-    let mut at = Moment(0).after(quiet);
+    let mut at = Moment(0).after(swarm.faults.quiet);
     let end = Moment(0).after(swarm.chaos);
     let mut faults = Vec::new();
     for ordinal in 0.. {
@@ -432,6 +208,7 @@ fn draw(rng: &mut Rng, swarm: &SeedConfig) -> (FaultKind, Duration) {
         mix.reset,
         mix.recipe,
         mix.members,
+        mix.machine,
     ];
     let mut ticket = rng.below(weights.iter().sum());
     let kind = weights.iter().position(|weight| {
@@ -448,8 +225,29 @@ fn draw(rng: &mut Rng, swarm: &SeedConfig) -> (FaultKind, Duration) {
         5 => drift(rng, swarm),
         6 => reset(rng, swarm),
         7 => recipe(rng, swarm),
-        _ => (FaultKind::Members(order(rng, swarm)), Duration::ZERO),
+        8 => (FaultKind::Members(order(rng, swarm)), Duration::ZERO),
+        _ => machine(rng, swarm),
     }
+}
+
+fn machine(rng: &mut Rng, swarm: &SeedConfig) -> (FaultKind, Duration) {
+    let target = target(rng, swarm);
+    // After a jump the checkers allow leases and tokens to end at once, so most seeds have none.
+    let has_jumps = RngPurpose::Clocks.rng(swarm.seed).fork(2).chance(25);
+    let kind = match rng.below(if has_jumps { 12 } else { 10 }) {
+        0 => FaultKind::Partition { target, shape: Shape::Bridge(rng.next() as u32) },
+        1 => FaultKind::Partition { target, shape: Shape::Ring },
+        2 => FaultKind::Partition { target, shape: Shape::Random(rng.next()) },
+        3 => FaultKind::Loss { percent: rng.below(40), delay: millis(rng, 1, 150) },
+        4 => FaultKind::Firewall { target, firewall: Firewall::draw(rng) },
+        5 => FaultKind::SlowDisk { target, factor: rng.between(100, 300) as u32 },
+        6 => FaultKind::FullDisk { target },
+        7 => FaultKind::OlderCopy { target, early: false },
+        8 | 9 => FaultKind::Wipe { target },
+        _ => FaultKind::Jump { target },
+    };
+    let longest = [300, 3_000, 3_000, 9_000][rng.below(4) as usize];
+    (kind, millis(rng, 10, longest))
 }
 
 fn target(rng: &mut Rng, swarm: &SeedConfig) -> Target {
@@ -494,8 +292,11 @@ fn cut(rng: &mut Rng, swarm: &SeedConfig) -> (FaultKind, Duration) {
     let target = target(rng, swarm);
     let direction = [Direction::Both, Direction::In, Direction::Out][rng.below(3) as usize];
     let kind = match rng.below(6) {
-        0..=2 => FaultKind::Isolate { target, direction },
-        3 | 4 => FaultKind::Split { side: rng.between(1, (1 << swarm.members) - 2) as u32 },
+        0..=2 => FaultKind::Partition { target, shape: Shape::Isolate(direction) },
+        3 | 4 => {
+            let side = rng.between(1, (1 << swarm.members) - 2) as u32;
+            FaultKind::Partition { target, shape: Shape::Split(side) }
+        }
         _ => FaultKind::Flap { target },
     };
     (kind, lasts)

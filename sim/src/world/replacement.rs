@@ -34,7 +34,6 @@ use super::report::Report;
 use super::scenario::{PATIENCE, Scenario, Verdict, quiet};
 use crate::config::{CLUSTER, member_id, place_of};
 use crate::faults::links_around;
-use crate::faults::schedule::Direction;
 use crate::hardware::clock::Moment;
 
 /// The laws that only these runs check.
@@ -388,7 +387,7 @@ impl Run {
         if self.rng.chance(50) {
             return world.faults().crash(member, self.rng.chance(50), lasts);
         }
-        let links = links_around(member, Direction::Both, &world.cluster);
+        let links = links_around(member, &world.cluster);
         world.cluster.cut(&links);
         self.cuts.push((links, world.cx.now().after(lasts)));
     }

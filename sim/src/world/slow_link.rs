@@ -25,7 +25,6 @@ use super::scenario::{PATIENCE, Scenario, Verdict, quiet};
 use crate::cluster::slot::OWN_CALL;
 use crate::config::{SeedConfig, StorageMix};
 use crate::faults::links_around;
-use crate::faults::schedule::Direction;
 use crate::hardware::clock::Moment;
 use crate::hardware::network::Quality;
 use crate::laws::Seen;
@@ -184,7 +183,7 @@ impl Scenario {
 
     /// Returns the links that were cut.
     fn cut_all_links_of(&mut self, member: usize) -> Vec<(usize, usize)> {
-        let links = links_around(member, Direction::Both, &self.world.cluster);
+        let links = links_around(member, &self.world.cluster);
         self.world.cluster.cut(&links);
         self.world.cluster.disconnect_all(member, &mut self.world.cx);
         links
@@ -194,7 +193,7 @@ impl Scenario {
         let mut rng = self.world.cx.chance.fork(1);
         let delay = Duration::from_millis(rng.between(20, 60));
         let quality = Quality { delay, bytes_per_ms: rng.between(64, 128), ..Quality::calm() };
-        for (from, to) in links_around(member, Direction::Both, &self.world.cluster) {
+        for (from, to) in links_around(member, &self.world.cluster) {
             self.world.cluster.network.link(from, to).set_quality(quality.clone());
         }
     }

@@ -38,7 +38,7 @@ use super::{RunOptions, World};
 use crate::cluster::takeover::TakeoverWork;
 use crate::config::{FaultMix, SeedConfig, WorkMix};
 use crate::context::event::{Event, Phase};
-use crate::faults::schedule::{BadDisk, Failure, Fault, FaultKind, Files, schedule};
+use crate::faults::schedule::{BadDisk, Failure, Fault, FaultKind, Files, Shape, schedule};
 use crate::hardware::clock::Moment;
 use crate::laws::Violation;
 use crate::model::Model;
@@ -246,7 +246,7 @@ fn configuration(seed: u64) -> SeedConfig {
 fn faults(config: &SeedConfig) -> Vec<Fault> {
     let mut faults = schedule(&SeedConfig { members: 4, spares: 0, ..config.clone() });
     faults.retain_mut(|fault| match &mut fault.kind {
-        FaultKind::Split { side } => {
+        FaultKind::Partition { shape: Shape::Split(side), .. } => {
             *side *= 0x1111;
             true
         }

@@ -31,7 +31,6 @@ use super::report::Report;
 use super::scenario::{PATIENCE, REPEAT, STEP, Scenario, Verdict, backup_of, quiet, restore_onto};
 use crate::config::member_id;
 use crate::faults::links_around;
-use crate::faults::schedule::Direction;
 use crate::hardware::disk::SimDisk;
 
 /// The longest time that an old copy may serve after its links work again. It includes a start and
@@ -93,7 +92,7 @@ impl Scenario {
         self.add_voter(0, 2)?;
         self.write(1, "grown")?;
         self.must_continue(0..3, "grown")?;
-        let links = links_around(0, Direction::Both, &self.world.cluster);
+        let links = links_around(0, &self.world.cluster);
         self.world.cluster.cut(&links);
         self.world.faults().crash(0, true, STEP);
         self.world.cluster[0].disk = copy;

@@ -36,7 +36,7 @@ impl Injection<'_> {
             BadDisk::Failure(failure) => self.fail(failure).await,
             BadDisk::Damage { damage, files, stops } => self.damage(damage, files, stops).await,
             BadDisk::EveryMember(damage) => self.damage_all(damage).await,
-            BadDisk::Ruin => unreachable!("only the first world draws it"),
+            BadDisk::Ruin => unreachable!("`schedule` leaves it out"),
         };
         let Some(has_mattered) = has_mattered else { return };
         world.count(|counts| {

@@ -176,7 +176,8 @@ impl Operator<'_> {
     /// the archive has caught up.
     async fn complete_cluster(&mut self) -> Outcome {
         let (main, key) = self.find_serving().await?;
-        self.side = self.data(main).side;
+        let side = self.data(main).side;
+        self.side = side;
         let member = self.world.hosts[main].state.borrow().member.clone();
         self.cluster = member.expect("it serves").1.cluster;
         let lacks = |host: &usize| !self.data(*host).holds.contains(&key);

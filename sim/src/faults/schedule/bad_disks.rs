@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use holdfast_core::support::rng::Rng;
 
-use super::{Direction, Fault, FaultKind, Target, When, millis, target};
+use super::{Direction, Fault, FaultKind, Shape, Target, When, millis, target};
 use crate::config::{RngPurpose, SeedConfig};
 use crate::hardware::clock::Moment;
 pub use crate::hardware::disk::damage::Damage;
@@ -90,8 +90,10 @@ pub(super) fn add(faults: &mut Vec<Fault>, swarm: &SeedConfig) {
         // One follower lags, the other loses the end of its log, and then the leader crashes. The
         // first follower must not get the vote of the second.
         let (at, lags) = (rng.between(5 * SECOND, chaos / 2), rng.below(3) as usize);
-        let kind =
-            FaultKind::Isolate { target: Target::Follower(lags), direction: Direction::Both };
+        let kind = FaultKind::Partition {
+            target: Target::Follower(lags),
+            shape: Shape::Isolate(Direction::Both),
+        };
         push(at, Duration::from_millis(600), kind);
         let damage = [Damage::Deleted, Damage::GarbageFile][rng.below(2) as usize];
         let what = BadDisk::Damage { damage, files: Files::EndOfLog, stops: true };

@@ -14,7 +14,7 @@ use holdfast_storage::disk::Disk;
 use super::MEMBERS;
 use crate::config::SeedConfig;
 use crate::faults::links_around;
-use crate::faults::schedule::{Direction, Failure};
+use crate::faults::schedule::Failure;
 use crate::hardware::disk::damage::Damage;
 use crate::laws::Seen;
 use crate::world::scenario::{PATIENCE, Scenario, quiet};
@@ -105,7 +105,7 @@ fn a_member_remembers_across_a_restart_which_lost_entries_its_leader_has_named()
     scenario.run_until(|scenario| scenario.tail(member).is_some());
 
     let (tail, world) = (scenario.tail(member), &mut scenario.world);
-    let cuts = links_around(member, Direction::Both, &world.cluster);
+    let cuts = links_around(member, &world.cluster);
     world.cluster.cut(&cuts);
     world.cluster.disconnect_all(member, &mut world.cx);
     scenario.run_for(Duration::from_secs(1));

@@ -16,7 +16,6 @@ use super::{MEMBERS, SCRUB_INTERVAL};
 use crate::cluster::slot::OWN_CALL;
 use crate::config::{SeedConfig, member_id};
 use crate::faults::links_around;
-use crate::faults::schedule::Direction;
 use crate::hardware::disk::Overwrites;
 use crate::hardware::disk::damage::Damage;
 use crate::world::scenario::{PATIENCE, Scenario, put, quiet};
@@ -39,7 +38,7 @@ fn two_voters_go_on_if_one_loses_its_log_during_a_change_of_the_members() {
     scenario.run_for(SECOND * 6);
     let leader = usize::from(scenario.status(1).role == Role::Leader);
     let (member, peer_urls) = (1 - leader, vec!["http://m2:2380".to_owned()]);
-    let cuts = links_around(member, Direction::Both, &scenario.world.cluster);
+    let cuts = links_around(member, &scenario.world.cluster);
     scenario.world.cluster.cut(&cuts);
     let add = MemberChange::Add { id: member_id(2), peer_urls, is_learner: true, learners_max: 1 };
     scenario
@@ -74,7 +73,7 @@ fn a_member_that_is_being_removed_does_not_count_in_the_quorum_of_later_commands
         process.driver.node().log_entry(next).is_some()
     });
     assert!(is_in_log, "the change is in the log");
-    let cuts = links_around(stays, Direction::Both, &scenario.world.cluster);
+    let cuts = links_around(stays, &scenario.world.cluster);
     scenario.world.cluster.cut(&cuts);
     propose(&mut scenario, put("behind"));
 

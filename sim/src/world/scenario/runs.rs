@@ -24,7 +24,6 @@ enum Share {
     VariedOrAsked(u64, u64),
 }
 
-#[derive(Clone, Copy)]
 enum Play {
     /// The function plays the run in the events world, and adds the result to the seed's report.
     Events(fn(&RunOptions, &mut Report)),
