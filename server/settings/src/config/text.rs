@@ -40,7 +40,8 @@ pub(super) fn help() -> String {
     for (title, _) in groups::GROUPS {
         let _ = writeln!(text, "\n{title}:");
         for flag in served.clone().filter(|flag| groups::title_of(flag.name) == *title) {
-            let _ = writeln!(text, "  --{} '{}'\n    {}", flag.name, flag.default, flag.help);
+            let _ =
+                writeln!(text, "  --{} '{}'\n    {}", flag.name, flag.default, flag.description());
         }
     }
     text.push_str("\nAccepted with a warning until they take effect:\n");

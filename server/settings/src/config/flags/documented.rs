@@ -12,7 +12,7 @@ use crate::config::file::keys;
 fn row(flag: &Flag) -> String {
     let code = |text: &str| if text.is_empty() { String::new() } else { format!("`{text}`") };
     let meaning = match flag.standing {
-        Support::Served => flag.help.to_owned(),
+        Support::Served => flag.description(),
         Support::Accepted => format!("No effect: {}.", flag.help),
         Support::Ignored => "No effect, as in etcd.".to_owned(),
     };

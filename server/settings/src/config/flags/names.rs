@@ -6,7 +6,7 @@ use super::{FLAGS, Flag, Support};
 /// checked like the plain ones, because an ignored value such as a retention may lose data.
 pub(crate) fn find(name: &str) -> Option<&'static Flag> {
     let named = |name: &str| FLAGS.iter().find(|flag| flag.name == name);
-    named(name).or_else(|| named(name.strip_prefix("experimental-")?).filter(|flag| flag.is_own()))
+    named(name).or_else(|| named(name.strip_prefix("experimental-")?).filter(|flag| flag.is_own))
 }
 
 /// The flag that a variable sets.
