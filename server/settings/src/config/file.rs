@@ -74,15 +74,8 @@ pub(super) fn read(
         warnings.push(format!("{path}:{line}: a second document begins here, which is not read"));
     }
     warnings.truncate(WARNINGS_MAX);
-    let mut values = Values { warnings, lists: taken.lists, ..Values::default() };
-    for (flag, value) in taken.values {
-        values.set(flag, &value);
-    }
-    values.discovery_server_name = taken.discovery_server_name;
-    values.client_common_names = taken.client_common_names;
-    values.discovery_auth_token = taken.discovery_auth_token;
-    values.origin = Some(Origin { path: path.to_owned(), lines: taken.lines });
-    Ok((values, lost(path, &document)))
+    let origin = Some(Origin { path: path.to_owned(), lines: taken.lines });
+    Ok((Values { warnings, origin, ..taken.values }, lost(path, &document)))
 }
 
 /// The keys that do not count, except those that only hold a value for an alias (`*a`).
@@ -136,12 +129,9 @@ fn at(path: &str, line: usize, what: &str) -> ConfigError {
 
 #[derive(Default)]
 struct FileSettings {
-    values: Vec<(&'static Flag, String)>,
-    lists: BTreeMap<&'static str, Vec<String>>,
+    values: Values,
     lines: BTreeMap<&'static str, usize>,
-    client_common_names: Vec<String>,
-    discovery_auth_token: String,
-    discovery_server_name: String,
+
     /// Values under old names, which count only if the new name is not given.
     renamed: Vec<(&'static Flag, String, usize)>,
     dead: Vec<String>,
@@ -163,22 +153,20 @@ impl FileSettings {
                 _ => self.dead.push(format!("{key} (line {line})")),
             },
             Key::ClientCommonNames => {
-                self.client_common_names = match value {
+                self.values.client_common_names = match value {
                     Value::List(items) => items.clone(),
                     _ => one_text(value).split(',').map(|name| name.trim().to_owned()).collect(),
                 };
             }
-            Key::DiscoveryAuthToken => self.discovery_auth_token = one_text(value),
-            Key::DiscoveryServerName => self.discovery_server_name = one_text(value),
-            Key::Elsewhere(key) => {
-                self.warnings_by_line.push((
+            Key::DiscoveryAuthToken => self.values.discovery_auth_token = one_text(value),
+            Key::DiscoveryServerName => self.values.discovery_server_name = one_text(value),
+            Key::Elsewhere(other) => {
+                self.warn(
                     *line,
-                    format!("{} has no effect here, as in etcd: its key is {key}", setting.key),
-                ));
+                    format!("{key} has no effect here, as in etcd: its key is {other}"),
+                );
             }
-            Key::Unserved(why) => {
-                self.warnings_by_line.push((*line, format!("{key} has no effect here: {why}")));
-            }
+            Key::Unserved(why) => self.warn(*line, format!("{key} has no effect here: {why}")),
             Key::Dead => self.dead.push(format!("{key} (line {line})")),
             Key::Unknown => {
                 for above in key.match_indices('.').map(|(at, _)| &key[..at]) {
@@ -196,11 +184,14 @@ impl FileSettings {
                 let meant = keys::nearest(key).map(|key| format!(": did you mean {key}?"));
                 let meant = meant.unwrap_or_default();
                 let key = shown(key);
-                self.warnings_by_line
-                    .push((*line, format!("the unknown key {key} is ignored, as by etcd{meant}")));
+                self.warn(*line, format!("the unknown key {key} is ignored, as by etcd{meant}"));
             }
         }
         Ok(())
+    }
+
+    fn warn(&mut self, line: usize, what: String) {
+        self.warnings_by_line.push((line, what));
     }
 
     fn take_flag(&mut self, flag: &'static Flag, setting: &Setting) -> Result<(), String> {
@@ -215,14 +206,14 @@ impl FileSettings {
             if items.is_empty() {
                 return Ok(());
             }
-            self.lists.insert(flag.name, items);
+            self.values.lists.insert(flag.name, items);
         } else {
             let Some(text) = text_of(flag, &setting.value)? else { return Ok(()) };
-            self.values.push((flag, text));
+            self.values.set(flag, &text);
         }
-        if let Some(line) = self.lines.insert(flag.name, setting.line).filter(|_| flag.is_own()) {
+        if let Some(line) = self.lines.insert(flag.name, setting.line).filter(|_| flag.is_own) {
             let warning = format!("{} replaces the same setting in line {line}", setting.key);
-            self.warnings_by_line.push((setting.line, warning));
+            self.warn(setting.line, warning);
         }
         Ok(())
     }
@@ -235,12 +226,9 @@ impl FileSettings {
                 self.dead.push(format!("experimental-{} (line {line})", flag.name));
                 continue;
             }
-            self.warnings_by_line.push((
-                line,
-                format!("experimental-{0} is now {0}, and is read as that", flag.name),
-            ));
+            self.warn(line, format!("experimental-{0} is now {0}, and is read as that", flag.name));
             self.lines.insert(flag.name, line);
-            self.values.push((flag, text));
+            self.values.set(flag, &text);
         }
         let located =
             self.warnings_by_line.iter().map(|(line, what)| format!("{path}:{line}: {what}"));

@@ -55,10 +55,9 @@ impl FeatureGates {
     pub fn parse(text: &str) -> Result<FeatureGates, String> {
         let mut given = BTreeMap::new();
         for pair in text.split(',').map(str::trim).filter(|pair| !pair.is_empty()) {
-            let (name, value) = match pair.split_once('=') {
-                Some((name, value)) => (name.trim(), value.trim()),
-                None => return Err(format!("missing bool value for {pair}")),
-            };
+            let (name, value) =
+                pair.split_once('=').ok_or_else(|| format!("missing bool value for {pair}"))?;
+            let (name, value) = (name.trim(), value.trim());
             let known = GATES.iter().any(|gate| gate.name == name);
             if !known && name != "AllAlpha" && name != "AllBeta" {
                 return Err(format!("unrecognized feature gate: {name}"));

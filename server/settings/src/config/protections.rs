@@ -129,7 +129,7 @@ const SHORT_NAMES: [(&str, &str); 8] = [
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Config, Machine};
+    use crate::config::tests::parse_with_file;
 
     /// The refusal of a start. `words` are flags and variables, and an empty `file` means none.
     fn refusal(words: &str, file: &str) -> Option<String> {
@@ -137,10 +137,9 @@ mod tests {
             words.split_whitespace().partition(|word| word.starts_with('-'));
         let args = args.into_iter().chain((!file.is_empty()).then_some("--config-file=f"));
         let env = env.iter().filter_map(|word| word.split_once('='));
-        let env: Vec<_> = env.map(|(name, value)| (name.into(), value.into())).collect();
-        let machine = Machine { read: &|_| Ok(file.into()), host: &|| Err(String::new()) };
-        let args: Vec<String> = args.map(String::from).collect();
-        Config::parse_on(&args, &env, &machine).err().map(|error| error.cause())
+        parse_with_file(&Vec::from_iter(args), &Vec::from_iter(env), file)
+            .err()
+            .map(|error| error.cause())
     }
 
     const DEMAND: &str = "client-transport-security: {client-cert-auth: true}\n";

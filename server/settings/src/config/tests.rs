@@ -12,10 +12,26 @@ type Args = &'static [&'static str];
 type Env = &'static [(&'static str, &'static str)];
 
 pub(super) fn parse_with(args: &[&str], env: &[(&str, &str)]) -> Result<Command, ConfigError> {
-    let args: Vec<String> = args.iter().map(|arg| (*arg).to_owned()).collect();
-    let env: Vec<(String, String)> =
-        env.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-    Config::parse(&args, &env)
+    parse_on(args, env, &NO_MACHINE)
+}
+
+/// Parses on a machine on which every file has this content.
+pub(super) fn parse_with_file(
+    args: &[&str],
+    env: &[(&str, &str)],
+    file: &str,
+) -> Result<Command, ConfigError> {
+    parse_on(args, env, &Machine { read: &|_| Ok(file.into()), ..NO_MACHINE })
+}
+
+pub(super) fn parse_on(
+    args: &[&str],
+    env: &[(&str, &str)],
+    machine: &Machine<'_>,
+) -> Result<Command, ConfigError> {
+    let args = Vec::from_iter(args.iter().map(ToString::to_string));
+    let env = Vec::from_iter(env.iter().map(|&(name, value)| (name.into(), value.into())));
+    Config::parse_on(&args, &env, machine)
 }
 
 pub(super) fn run_with(args: &[&str], env: &[(&str, &str)]) -> Config {
@@ -665,33 +681,19 @@ fn a_bad_initial_cluster_is_recorded_but_does_not_fail_the_parsing() {
 #[test]
 fn bad_values_exit_with_1() {
     for (args, message) in BAD_VALUES {
-        assert_eq!(
-            refused(args, &[]),
-            (1, format!("failed to verify flags: {message}")),
-            "{args:?}"
-        );
+        let message = format!("failed to verify flags: {message}");
+        assert_eq!(refused(args, &[]), (1, message), "{args:?}");
     }
 }
 
 #[test]
 fn bad_variables_exit_with_1() {
-    assert_eq!(
-        refused(&["--name=a"], &[("ETCD_NAME", "a")]),
-        (
-            1,
-            "conflicting environment variable is shadowed by corresponding command-line flag \
-             (either unset environment variable or disable flag)): ETCD_NAME"
-                .to_owned()
-        )
-    );
-    assert_eq!(
-        refused(&[], &[("ETCD_MAX_TXN_OPS", "many")]),
-        (
-            1,
-            "failed to verify flags: invalid value \"many\" for ETCD_MAX_TXN_OPS: parse error"
-                .to_owned()
-        )
-    );
+    let conflict = "conflicting environment variable is shadowed by corresponding command-line flag \
+             (either unset environment variable or disable flag)): ETCD_NAME";
+    assert_eq!(refused(&["--name=a"], &[("ETCD_NAME", "a")]), (1, conflict.to_owned()));
+    let invalid =
+        "failed to verify flags: invalid value \"many\" for ETCD_MAX_TXN_OPS: parse error";
+    assert_eq!(refused(&[], &[("ETCD_MAX_TXN_OPS", "many")]), (1, invalid.to_owned()));
     let (code, message) = refused(&[], &[("ETCD_LISTEN_CLIENT_URLS", "http://127.0.0.1:1")]);
     assert!(code == 1 && message.contains("--advertise-client-urls is required"), "{message}");
 }

@@ -8,24 +8,18 @@ use holdfast_tls::names::{Allowed, Names};
 
 use super::*;
 use crate::config::flags::FLAGS;
-use crate::config::{Command, Config, Discovery, Machine};
+use crate::config::tests::parse_on;
+use crate::config::{Command, Config, Discovery, Machine, NO_MACHINE};
 use crate::log_options::Output;
 
 const PATH: &str = "/etc/etcd.yml";
 
 fn parse(text: &[u8], args: &[&str], env: &[(&str, &str)]) -> Result<Config, ConfigError> {
-    let args: Vec<String> = args.iter().map(ToString::to_string).collect();
-    let env: Vec<_> =
-        env.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
     let read = |path: &Path| match path == Path::new(PATH) {
         true => Ok(text.to_vec()),
         false => Err(io::ErrorKind::NotFound.into()),
     };
-    match Config::parse_on(
-        &args,
-        &env,
-        &Machine { read: &read, host: &|| Err("nobody looks".into()) },
-    )? {
+    match parse_on(args, env, &Machine { read: &read, ..NO_MACHINE })? {
         Command::Run(config) => Ok(*config),
         other => panic!("{other:?}"),
     }

@@ -75,12 +75,12 @@ fn rotation(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Command, Config};
+    use crate::config::Command;
+    use crate::config::tests::parse_with;
     use crate::log_options::Level;
 
     fn parse(args: &[&str]) -> Result<LogOptions, String> {
-        let args: Vec<String> = args.iter().map(ToString::to_string).collect();
-        match Config::parse(&args, &[]) {
+        match parse_with(args, &[]) {
             Ok(Command::Run(config)) => Ok(config.log),
             Ok(other) => panic!("{other:?}"),
             Err(error) => Err(error.cause()),

@@ -152,7 +152,7 @@ fn the_values_that_etcd_starts_with_are_accepted() {
 #[test]
 fn every_flag_of_etcd_is_recorded() {
     let recorded: Vec<Value> = lines().map(|line| line["flag"].clone()).collect();
-    let flags = FLAGS.iter().filter(|flag| flag.standing != Support::Ignored && !flag.is_own());
+    let flags = FLAGS.iter().filter(|flag| flag.standing != Support::Ignored && !flag.is_own);
     let missing = flags.map(|flag| flag.name).filter(|name| {
         !name.starts_with("experimental-") && !recorded.iter().any(|flag| flag == name)
     });

@@ -1,5 +1,6 @@
 //! Holdfast's own flags work with and without the prefix `experimental-`.
 
+use super::{parse_with, parse_with_file};
 use crate::config::flags::variable;
 use crate::config::{Command, Config, Machine};
 
@@ -47,8 +48,7 @@ fn flags_work_alike_with_and_without_the_experimental_prefix() {
 #[test]
 fn two_variables_of_one_flag_must_agree() {
     let parse = |second: &str| {
-        let env = [("ETCD_ARCHIVE_URL", "/a"), ("ETCD_EXPERIMENTAL_ARCHIVE_URL", second)];
-        Config::parse(&[], &env.map(|(name, value)| (name.to_owned(), value.to_owned())))
+        parse_with(&[], &[("ETCD_ARCHIVE_URL", "/a"), ("ETCD_EXPERIMENTAL_ARCHIVE_URL", second)])
     };
     assert!(parse("/a").is_ok());
     assert!(parse("/b").expect_err("they differ").message.contains("are one setting"));
@@ -56,9 +56,8 @@ fn two_variables_of_one_flag_must_agree() {
 
 #[test]
 fn the_later_of_two_keys_counts_with_a_warning() {
-    let read = |_: &_| Ok("experimental-edge-threads: 1\nedge-threads: 2\n".into());
-    let machine = Machine { read: &read, host: &|| Err(String::new()) };
-    let parsed = Config::parse_on(&["--config-file=a".to_owned()], &[], &machine);
+    let file = "experimental-edge-threads: 1\nedge-threads: 2\n";
+    let parsed = parse_with_file(&["--config-file=a"], &[], file);
     let Ok(Command::Run(config)) = parsed else { panic!("{parsed:?}") };
     assert_eq!(config.edge_threads, Some(2));
     assert!(config.warnings.iter().any(|line| line.contains("the same setting in line 1")));

@@ -1,7 +1,5 @@
 //! Tests that Holdfast accepts the flags, variables and files with which other programs start etcd.
 
-use std::path::Path;
-
 use crate::config::*;
 
 /// How a program starts etcd: flags, variables, and the file of `--config-file`.
@@ -13,6 +11,8 @@ struct Start {
     file: &'static str,
     warnings: usize,
 }
+
+const PLAIN: Start = Start { by: "", args: &[], more: &[], env: &[], file: "", warnings: 0 };
 
 /// The flags that all versions of kubeadm write into their manifest.
 pub(in crate::config) const KUBEADM: &[&str] = &[
@@ -40,9 +40,8 @@ const STARTS: &[Start] = &[
         by: "kubeadm 1.34",
         args: KUBEADM,
         more: &["--feature-gates=InitialCorruptCheck=true", "--watch-progress-notify-interval=5s"],
-        env: &[],
-        file: "",
         warnings: 0,
+        ..PLAIN
     },
     Start {
         by: "kubeadm 1.33 and older",
@@ -51,14 +50,12 @@ const STARTS: &[Start] = &[
             "--experimental-initial-corrupt-check=true",
             "--experimental-watch-progress-notify-interval=5s",
         ],
-        env: &[],
-        file: "",
         warnings: 1,
+        ..PLAIN
     },
     Start {
         by: "k3s and RKE2",
         args: &["--config-file=/var/lib/rancher/rke2/server/db/etcd/config"],
-        more: &[],
         env: &[("ETCD_UNSUPPORTED_ARCH", "")],
         file: "advertise-client-urls: https://10.0.0.1:2379
 client-transport-security:
@@ -91,6 +88,7 @@ snapshot-count: 10000
 socket-options: {}
 ",
         warnings: 1,
+        ..PLAIN
     },
     Start {
         by: "Talos",
@@ -117,15 +115,14 @@ socket-options: {}
             "--peer-trusted-ca-file=/system/secrets/etcd/ca.crt",
             "--trusted-ca-file=/system/secrets/etcd/ca.crt",
         ],
-        more: &[],
         env: &[(
             "ETCD_CIPHER_SUITES",
             "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,\
              TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384,TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,\
              TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305,TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305",
         )],
-        file: "",
         warnings: 1,
+        ..PLAIN
     },
     Start {
         by: "the operator of the etcd project",
@@ -136,20 +133,17 @@ socket-options: {}
             "--initial-advertise-peer-urls=http://c-0.c.default.svc.cluster.local:2380",
             "--advertise-client-urls=http://c-0.c.default.svc.cluster.local:2379",
         ],
-        more: &[],
         env: &[
             ("ETCD_INITIAL_CLUSTER_STATE", "new"),
             ("ETCD_INITIAL_CLUSTER", "c-0=http://c-0.c.default.svc.cluster.local:2380"),
             ("ETCD_DATA_DIR", "/var/lib/etcd"),
         ],
-        file: "",
         warnings: 0,
+        ..PLAIN
     },
     Start {
         by: "Gardener's operator, as its wrapper writes the file for one member",
         args: &["--config-file=/etc/etcd.conf.yaml"],
-        more: &[],
-        env: &[],
         file: "name: etcd-main-0
 data-dir: /var/etcd/data/new.etcd
 metrics: basic
@@ -168,11 +162,10 @@ advertise-client-urls: http://etcd-main-0.etcd-main-peer.ns.svc:2379
 next-cluster-version-compatible: true
 ",
         warnings: 1,
+        ..PLAIN
     },
     Start {
         by: "Kubespray",
-        args: &[],
-        more: &[],
         env: &[
             ("ETCD_DATA_DIR", "/var/lib/etcd"),
             ("ETCD_ADVERTISE_CLIENT_URLS", "https://10.0.0.1:2379"),
@@ -197,25 +190,19 @@ next-cluster-version-compatible: true
             ("ETCD_PEER_KEY_FILE", "/ssl/member-key.pem"),
             ("ETCD_PEER_CLIENT_CERT_AUTH", "True"),
         ],
-        file: "",
         warnings: 1,
+        ..PLAIN
     },
     Start {
         by: "Debian's unit",
-        args: &[],
-        more: &[],
         env: &[("ETCD_NAME", "host"), ("ETCD_DATA_DIR", "/var/lib/etcd/default")],
-        file: "",
         warnings: 0,
+        ..PLAIN
     },
 ];
 
 fn start(start: &Start) -> Result<Command, ConfigError> {
-    let args: Vec<String> = start.args.iter().chain(start.more).map(ToString::to_string).collect();
-    let env: Vec<_> =
-        start.env.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
-    let read = |_: &Path| Ok(start.file.into());
-    Config::parse_on(&args, &env, &Machine { read: &read, host: &|| Err("nobody looks".into()) })
+    super::parse_with_file(&[start.args, start.more].concat(), start.env, start.file)
 }
 
 #[test]
