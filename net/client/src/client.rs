@@ -26,7 +26,6 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::codegen::tokio_stream::{Stream, StreamExt};
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
-use tonic::transport::Endpoint;
 use tonic::{Code, Status};
 
 use crate::exit::Exit;
@@ -102,6 +101,11 @@ impl Failure {
         }
     }
 
+    /// Whether a member has refused the call for this reason.
+    pub fn is(&self, why: Rejection) -> bool {
+        self.status.message() == why.text()
+    }
+
     /// Whether a member has refused the login. Other endpoints would refuse it, too.
     pub fn is_refusal(&self) -> bool {
         self.is_login
@@ -165,20 +169,17 @@ impl Client {
         let targets = options.endpoints.iter().map(|endpoint| secure.route(endpoint));
         let targets = targets.map(|route| route.map(Destination::Network));
         let targets = targets.collect::<Result<_, Exit>>()?;
-        let (options, line) = (Arc::new(options), Arc::default());
-        Ok(Client { options, targets, line, deadline: None, unreached: None })
+        Ok(Client::of(options, targets))
     }
 
     /// A client of members in this process. There must be at least one.
     pub fn local(members: impl IntoIterator<Item = Arc<dyn LocalMember>>) -> Client {
-        let targets = members.into_iter().map(Destination::Local).collect();
-        Client {
-            options: Arc::new(local::options()),
-            targets,
-            line: Arc::default(),
-            deadline: None,
-            unreached: None,
-        }
+        Client::of(local::options(), members.into_iter().map(Destination::Local).collect())
+    }
+
+    fn of(options: Options, targets: Arc<[Destination]>) -> Client {
+        let (options, line) = (Arc::new(options), Arc::default());
+        Client { options, targets, line, deadline: None, unreached: None }
     }
 
     pub fn with_own_connection(&self) -> Client {
@@ -584,12 +585,7 @@ async fn open(target: &Destination, options: &Options) -> io::Result<Link> {
 }
 
 async fn open_route(target: &Route, options: &Options) -> io::Result<Link> {
-    let scheme = if target.tls.is_some() { "https" } else { "http" };
-    let mut endpoint = Endpoint::from_shared(format!("{scheme}://{}", target.authority()))
-        .map_err(io::Error::other)?;
-    if let Some((interval, wait)) = pings(options.keepalive) {
-        endpoint = endpoint.http2_keep_alive_interval(interval).keep_alive_timeout(wait);
-    }
+    let endpoint = target.endpoint(pings(options.keepalive)).map_err(io::Error::other)?;
     let open = async |probe_after| {
         let stream = target.connect().await;
         let stream = stream.inspect_err(|error| options.secure.explain(target, error))?;

@@ -30,6 +30,14 @@ impl Exit {
         Exit { code, text: format!("Error: {sentence}\n") }
     }
 
+    pub fn error(sentence: impl Display) -> Exit {
+        Exit::new(Exit::ERROR, sentence)
+    }
+
+    pub fn bad_args(sentence: impl Display) -> Exit {
+        Exit::new(Exit::BAD_ARGS, sentence)
+    }
+
     /// An exit whose reasons were already printed.
     pub fn silent(code: i32) -> Exit {
         Exit { code, text: String::new() }

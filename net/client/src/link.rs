@@ -117,18 +117,9 @@ impl Link {
         self.phase.same_channel(&other.phase)
     }
 
-    /// Makes a call with one request and one answer.
-    pub async fn ask(
-        &self,
-        path: &'static str,
-        metadata: MetadataMap,
-        request: Bytes,
-    ) -> Result<Bytes, Fault> {
-        self.unary(path, metadata, request).await
-    }
-
-    /// Makes a unary call. The future is boxed, so that only this crate compiles tonic's code for calls.
-    fn unary(
+    /// Makes a call with one request and one answer. The future is boxed, so that only this crate
+    /// compiles tonic's code for calls.
+    pub fn ask(
         &self,
         path: &'static str,
         metadata: MetadataMap,

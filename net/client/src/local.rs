@@ -36,22 +36,13 @@ pub trait LocalMember: Debug + Send + Sync {
 /// The settings of a client of local members. It needs no pings and no TLS, and the members check
 /// the sizes of requests.
 pub(crate) fn options() -> Options {
-    let [cacert, cert, key] = Default::default();
-    let tls = ClientTls {
-        cacert,
-        cert,
-        key,
-        insecure_transport: true,
-        skip_verify: false,
-        report: |_| {},
-    };
     Options {
         endpoints: Vec::new(),
         dial_timeout: Duration::ZERO,
         keepalive: (Duration::ZERO, Duration::ZERO),
         send_max: usize::MAX,
         receive_max: RECEIVE_MAX,
-        secure: Secure::new(tls),
+        secure: Secure::new(ClientTls::default()),
         caller: Caller::Nobody,
     }
 }

@@ -16,6 +16,7 @@ use std::fmt::{self, Display, Formatter};
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use holdfast_net::runtime::dial;
 use holdfast_net::runtime::socket::Socket;
@@ -32,6 +33,7 @@ use rustls::client::ResolvesClientCert;
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, ClientConnection, Connection, SignatureScheme};
 use tokio::net::{TcpStream, UnixStream};
+use tonic::transport::{self, Endpoint};
 use tracing::warn;
 
 use crate::exit::Exit;
@@ -53,6 +55,21 @@ pub struct ClientTls {
     pub skip_verify: bool,
     /// Tells the user why a handshake has failed.
     pub report: fn(&str),
+}
+
+impl Default for ClientTls {
+    /// The defaults of etcdctl's flags. Nobody is told of a failure.
+    fn default() -> ClientTls {
+        let [cacert, cert, key] = Default::default();
+        ClientTls {
+            cacert,
+            cert,
+            key,
+            insecure_transport: true,
+            skip_verify: false,
+            report: |_| {},
+        }
+    }
 }
 
 pub trait TlsFlags {
@@ -142,7 +159,7 @@ impl Secure {
     /// How to connect to an endpoint.
     pub fn route(&self, endpoint: &str) -> Result<Route, Exit> {
         let Target { address, is_unix, is_secure } = Target::of(endpoint)?;
-        let config = || self.config().map_err(|why| Exit::new(Exit::BAD_ARGS, why));
+        let config = || self.config().map_err(Exit::bad_args);
         let tls = is_secure.unwrap_or(self.preferred).then(config).transpose()?;
         let proxy = if is_unix || self.is_direct { None } else { self.proxy(&address)? };
         Ok(Route { address, is_unix, tls, domain: self.domain.clone(), proxy })
@@ -153,7 +170,7 @@ impl Secure {
         if cfg!(not(feature = "http-proxy")) {
             // An invalid proxy is an error: a direct connection would bypass the proxy that the
             // operator has asked for.
-            return proxy.map_err(|why| Exit::new(Exit::BAD_ARGS, why));
+            return proxy.map_err(Exit::bad_args);
         }
         Ok(proxy.map_err(|why| self.report_once(why)).unwrap_or_default())
     }
@@ -215,6 +232,17 @@ impl Route {
     /// The host and port in requests.
     pub fn authority(&self) -> &str {
         if self.is_unix { "localhost" } else { &self.address }
+    }
+
+    /// The settings of HTTP/2 for a connection, with the interval and the timeout of its pings.
+    pub fn endpoint(
+        &self,
+        pings: Option<(Duration, Duration)>,
+    ) -> Result<Endpoint, transport::Error> {
+        let scheme = if self.tls.is_some() { "https" } else { "http" };
+        let endpoint = Endpoint::from_shared(format!("{scheme}://{}", self.authority()))?;
+        let Some((interval, wait)) = pings else { return Ok(endpoint) };
+        Ok(endpoint.http2_keep_alive_interval(interval).keep_alive_timeout(wait))
     }
 
     /// The address, and why the endpoint was not reached, as a line for the user.
@@ -340,16 +368,7 @@ mod tests {
     async fn a_server_that_has_lost_its_power_is_noticed() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
         let url = format!("http://{}", listener.local_addr().expect("it is bound"));
-        let [cacert, cert, key] = Default::default();
-        let tls = ClientTls {
-            cacert,
-            cert,
-            key,
-            insecure_transport: true,
-            skip_verify: false,
-            report: |_| {},
-        };
-        let route = Secure::new(tls).route(&url).expect("it is an address");
+        let route = Secure::new(ClientTls::default()).route(&url).expect("it is an address");
         let connected = route.connect().await.expect("it listens");
         let MaybeTls::Plain(Socket::Tcp(stream)) = connected else { panic!("{url} has no TLS") };
         assert_eq!(sockopt::socket_keepalive(&stream), Ok(true));

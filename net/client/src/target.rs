@@ -45,7 +45,7 @@ impl Target {
                 let text = format!(
                     "endpoint {endpoint}: {scheme} is not supported, use http, https, unix or unixs"
                 );
-                return Err(Exit::new(Exit::BAD_ARGS, text));
+                return Err(Exit::bad_args(text));
             }
         };
         let (authority, _) = address_and_path(rest);
@@ -62,7 +62,7 @@ impl Target {
             _ => {
                 let text =
                     format!("endpoint {endpoint} is no address: it should be like host:2379");
-                Err(Exit::new(Exit::BAD_ARGS, text))
+                Err(Exit::bad_args(text))
             }
         }
     }

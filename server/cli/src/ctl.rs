@@ -19,7 +19,7 @@ pub(crate) mod exec;
 pub mod flags;
 pub mod from_flags;
 pub mod json;
-pub(crate) mod lock_queue;
+
 pub mod lookup;
 pub mod print;
 pub mod settings;
@@ -99,19 +99,23 @@ fn perform(session: Session) -> Result<(), Exit> {
         }
         _ => {}
     }
+    block_on(perform_async(session))?
+}
+
+/// Runs a command on an event loop of its own.
+pub(crate) fn block_on<T>(command: impl Future<Output = T>) -> Result<T, Exit> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime
-        .map_err(|cause| Exit::new(Exit::ERROR, format!("starting the event loop: {cause}")))?;
-    let result = runtime.block_on(perform_async(session));
-    // A thread that waits for the standard input must not delay the exit.
+    let runtime =
+        runtime.map_err(|cause| Exit::error(format!("starting the event loop: {cause}")))?;
+    let result = runtime.block_on(command);
+    // A thread that waits for the standard input or for the system's resolver must not delay the exit.
     runtime.shutdown_background();
-    result
+    Ok(result)
 }
 
 fn completion(operands: &[Vec<u8>]) -> Result<Vec<u8>, Exit> {
     let [shell] = operands else {
-        let text = format!("accepts 1 arg(s), received {}", operands.len());
-        return Err(Exit::new(Exit::ERROR, text));
+        return Err(Exit::error(format!("accepts 1 arg(s), received {}", operands.len())));
     };
     let shell = String::from_utf8_lossy(shell);
     command_line::completion::script(&shell).ok_or_else(|| {
@@ -120,7 +124,7 @@ fn completion(operands: &[Vec<u8>]) -> Result<Vec<u8>, Exit> {
             go_notation::quote(&shell),
             command_line::NAME
         );
-        Exit::new(Exit::ERROR, text)
+        Exit::error(text)
     })
 }
 

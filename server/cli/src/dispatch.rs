@@ -35,8 +35,8 @@ pub fn chosen(called: &OsStr, args: &[OsString]) -> Program {
     if let Some(args) = ctl::requested(name, args) {
         return Program::Ctl(args);
     }
-    if let Some(args) = etcdutl::requested(name, args) {
-        return Program::Util(args);
+    if name == etcdutl::NAME {
+        return Program::Util(args.to_vec());
     }
     if let [help, topic, rest @ ..] = args
         && help == "help"
@@ -47,6 +47,7 @@ pub fn chosen(called: &OsStr, args: &[OsString]) -> Program {
     let first = args.first().and_then(|word| word.to_str());
     match first.and_then(Proxy::of) {
         Some(proxy) => Program::Proxy(proxy, args[1..].to_vec()),
+        None if first == Some("util") => Program::Util(args[1..].to_vec()),
         None if first == Some("test-cluster") => Program::TestCluster(args[1..].to_vec()),
         None if first == Some(guard::ARGUMENT) => Program::LockGuard,
         None => Program::Server,
@@ -97,21 +98,14 @@ mod tests {
     fn a_tool_s_name_never_starts_a_server() {
         for arguments in [&[][..], &["get", "a"], &["--name=m1"]] {
             let arguments = args(arguments);
+            let (ctl, util) = (Program::Ctl(arguments.clone()), Program::Util(arguments.clone()));
             for name in
                 ["etcdctl", "/usr/bin/etcdctl", "./etcdctl-v3.7.1", "etcdctl3", "holdfast-ctl"]
             {
-                assert_eq!(
-                    chosen(name.as_ref(), &arguments),
-                    Program::Ctl(arguments.clone()),
-                    "{name}"
-                );
+                assert_eq!(chosen(name.as_ref(), &arguments), ctl, "{name}");
             }
             for name in ["etcdutl", "bin/etcdutl_3.7", "etcdutl.real", "holdfast-util"] {
-                assert_eq!(
-                    chosen(name.as_ref(), &arguments),
-                    Program::Util(arguments.clone()),
-                    "{name}"
-                );
+                assert_eq!(chosen(name.as_ref(), &arguments), util, "{name}");
             }
         }
     }
@@ -119,16 +113,15 @@ mod tests {
     #[test]
     fn the_first_argument_selects_the_program_unless_the_file_name_is_a_tool() {
         for name in ["holdfast", "/opt/etcd", "etcd-v3.7.1", "holdfast.old", ""] {
-            assert_eq!(chosen(name.as_ref(), &[]), Program::Server, "{name}");
-            assert_eq!(chosen(name.as_ref(), &args(&["--name", "ctl"])), Program::Server, "{name}");
-            assert_eq!(chosen(name.as_ref(), &args(&["ctl"])), Program::Ctl(vec![]), "{name}");
-            assert_eq!(
-                chosen(name.as_ref(), &args(&["util", "-h"])),
-                Program::Util(args(&["-h"])),
-                "{name}"
-            );
-            let gateway = Program::Proxy(Proxy::Gateway, args(&["start"]));
-            assert_eq!(chosen(name.as_ref(), &args(&["gateway", "start"])), gateway, "{name}");
+            for (words, program) in [
+                (&[][..], Program::Server),
+                (&["--name", "ctl"], Program::Server),
+                (&["ctl"], Program::Ctl(vec![])),
+                (&["util", "-h"], Program::Util(args(&["-h"]))),
+                (&["gateway", "start"], Program::Proxy(Proxy::Gateway, args(&["start"]))),
+            ] {
+                assert_eq!(chosen(name.as_ref(), &args(words)), program, "{name}");
+            }
         }
     }
 }

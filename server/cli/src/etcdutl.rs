@@ -9,7 +9,7 @@
 //! Worked example: `etcdutl snapshot status a.db` prints `61e97824, 7, 2, 20 kB, 3.7.0`: hash,
 //! revision, number of keys, size, and version.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::io::Write;
 use std::os::unix::ffi::OsStringExt;
 use std::path::Path;
@@ -36,18 +36,6 @@ mod storage;
 
 /// A program with this name acts as this tool.
 pub const NAME: &str = "etcdutl";
-
-/// The arguments for this tool: those after `util`, or all if the program's name is etcdutl. `None`
-/// if another tool is meant.
-pub fn requested(program: &OsStr, args: &[OsString]) -> Option<Vec<OsString>> {
-    if Path::new(program).file_stem().is_some_and(|name| name == NAME) {
-        return Some(args.to_vec());
-    }
-    match args {
-        [first, rest @ ..] if first == "util" => Some(rest.to_vec()),
-        _ => None,
-    }
-}
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct Failure {

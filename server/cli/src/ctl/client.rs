@@ -63,9 +63,7 @@ impl Client {
         let request = pb::AuthenticateRequest { name: text(name)?, password: text(&password.0)? };
         let caller = match self.restarted().ask_idempotent(&pb::AUTHENTICATE, &request).await {
             Ok(answer) => Caller::Token(answer.token.as_str().into()),
-            Err(failure) if failure.status.message() == Rejection::AuthNotEnabled.text() => {
-                Caller::Nobody
-            }
+            Err(failure) if failure.is(Rejection::AuthNotEnabled) => Caller::Nobody,
             Err(failure) => return Err(failure.into()),
         };
         Client::new(Settings { caller, ..self.settings.with_new_deadline() })

@@ -41,13 +41,11 @@ const RETRY: Duration = Duration::from_millis(50);
 pub(super) async fn run(mut session: Session) -> Result<(), Exit> {
     let port = u16::try_from(session.invocation.flags.number("port"));
     let (Ok(port), []) = (port, session.operands()) else {
-        let text = "console takes no arguments, and a --port from 0 to 65535";
-        return Err(Exit::new(Exit::BAD_ARGS, text));
+        return Err(Exit::bad_args("console takes no arguments, and a --port from 0 to 65535"));
     };
     let client = Client::of(&mut session).await?;
     let failed = |cause| {
-        let text = format!("listening on 127.0.0.1:{port}: {cause}: choose another --port");
-        Exit::new(Exit::ERROR, text)
+        Exit::error(format!("listening on 127.0.0.1:{port}: {cause}: choose another --port"))
     };
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await.map_err(failed)?;
     let (address, token) = (listener.local_addr().map_err(failed)?, token()?);
@@ -63,7 +61,7 @@ pub(super) async fn run(mut session: Session) -> Result<(), Exit> {
 fn token() -> Result<String, Exit> {
     let mut bytes = [0; 16];
     aws_lc_rs::rand::fill(&mut bytes)
-        .map_err(|_| Exit::new(Exit::ERROR, "the system gives no random numbers for a token"))?;
+        .map_err(|_| Exit::error("the system gives no random numbers for a token"))?;
     Ok(format!("{:032x}", u128::from_be_bytes(bytes)))
 }
 

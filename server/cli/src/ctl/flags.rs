@@ -56,30 +56,37 @@ pub struct Flag {
 impl Flag {
     /// A flag that is off unless given.
     pub const fn switch(name: &'static str, help: &'static str) -> Flag {
-        Flag { name, short: None, kind: Kind::Switch, default: "", help }
+        Flag::of(name, Kind::Switch, help)
     }
 
     /// A number, zero unless given.
     pub const fn number(name: &'static str, help: &'static str) -> Flag {
-        Flag { name, short: None, kind: Kind::Number, default: "", help }
+        Flag::of(name, Kind::Number, help)
     }
 
     pub const fn text(name: &'static str, default: &'static str, help: &'static str) -> Flag {
-        Flag { name, short: None, kind: Kind::Text, default, help }
+        Flag::of(name, Kind::Text, help).by_default(default)
     }
 
     pub const fn span(name: &'static str, default: &'static str, help: &'static str) -> Flag {
-        Flag { name, short: None, kind: Kind::Span, default, help }
+        Flag::of(name, Kind::Span, help).by_default(default)
+    }
+
+    pub const fn list(name: &'static str, default: &'static str, help: &'static str) -> Flag {
+        Flag::of(name, Kind::List, help).by_default(default)
     }
 
     pub const fn of(name: &'static str, kind: Kind, help: &'static str) -> Flag {
         Flag { name, short: None, kind, default: "", help }
     }
 
+    pub const fn by_default(self, default: &'static str) -> Flag {
+        Flag { default, ..self }
+    }
+
     /// The same flag with a one-letter name.
-    pub const fn or(mut self, short: char) -> Flag {
-        self.short = Some(short);
-        self
+    pub const fn or(self, short: char) -> Flag {
+        Flag { short: Some(short), ..self }
     }
 
     fn parse(&self, value: &[u8]) -> Result<Value, String> {

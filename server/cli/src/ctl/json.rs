@@ -66,8 +66,13 @@ impl Json {
         BASE64_STANDARD.encode(bytes).into()
     }
 
-    pub fn array<T>(items: &[T], each: impl Fn(&T) -> Json) -> Json {
-        Json::Array(items.iter().map(each).collect())
+    pub fn array<T, J: Into<Json>>(items: &[T], each: impl Fn(&T) -> J) -> Json {
+        Json::Array(items.iter().map(|item| each(item).into()).collect())
+    }
+
+    /// Null instead of an empty array, as Go prints a list to which nothing was appended.
+    pub fn or_null(self) -> Json {
+        if self.is_zero() { Json::NULL } else { self }
     }
 }
 

@@ -35,11 +35,8 @@ pub fn secure_only(found: Vec<String>, domain: &str) -> Result<Vec<String>, Exit
     }
     match secure.is_empty() {
         false => Ok(secure),
-        true => Err(Exit::new(
-            Exit::ERROR,
-            format!(
-                "no endpoint of {domain} has TLS: use --insecure-discovery, or name the --endpoints"
-            ),
-        )),
+        true => Err(Exit::error(format!(
+            "no endpoint of {domain} has TLS: use --insecure-discovery, or name the --endpoints"
+        ))),
     }
 }

@@ -45,6 +45,10 @@ impl Format {
         ("table", Format::Table),
     ];
 
+    pub(crate) fn named(name: &str) -> Option<Format> {
+        Format::ALL.into_iter().find(|(known, _)| *known == name).map(|(_, format)| format)
+    }
+
     fn name(self) -> &'static str {
         let found = Format::ALL.iter().find(|(_, format)| *format == self);
         found.map_or("", |(name, _)| name)
@@ -117,10 +121,8 @@ pub struct Printer {
 
 impl Printer {
     pub fn of(flags: &Flags) -> Result<Printer, Exit> {
-        let name = flags.text("write-out");
-        let format = Format::ALL.iter().find(|(known, _)| *known == name);
         let unknown = || Exit::new(Exit::BAD_FEATURE, "unsupported output format");
-        let (_, format) = *format.ok_or_else(unknown)?;
+        let format = Format::named(flags.text("write-out")).ok_or_else(unknown)?;
         Ok(Printer { format, hex: flags.switch("hex"), value_only: false })
     }
 

@@ -54,7 +54,7 @@ fn caller(flags: &Flags, side: &str, prompt: &str) -> Result<Caller, Exit> {
         Some(colon) => (&user[..colon], user[colon + 1..].to_vec()),
         None => {
             let asked = ask_password(prompt);
-            (user, asked.map_err(|why| Exit::new(Exit::ERROR, why))?)
+            (user, asked.map_err(Exit::error)?)
         }
     };
     Ok(match name.is_empty() || password.is_empty() {
@@ -90,8 +90,7 @@ impl Settings {
         }
         for name in ["cert", "key", "cacert"] {
             if flags.changed(name) && flags.text(name).is_empty() {
-                let text = format!("empty string is passed to --{name} option");
-                return Err(Exit::new(Exit::BAD_ARGS, text));
+                return Err(Exit::bad_args(format!("empty string is passed to --{name} option")));
             }
         }
         let (send, receive) = (flags.number("max-request-bytes"), flags.number("max-recv-bytes"));
@@ -196,7 +195,7 @@ async fn places(flags: &Flags) -> Result<(Vec<String>, Secure), Exit> {
         return Ok((named(flags.list("endpoints").iter().map(String::as_str))?, secure));
     }
     let found = lookup::endpoints(domain, flags.text("discovery-srv-name")).await;
-    let found = found.map_err(|why| Exit::new(Exit::ERROR, why))?;
+    let found = found.map_err(Exit::error)?;
     match flags.switch("insecure-discovery") {
         true => Ok((found, secure)),
         // Forged DNS records could name an attacker's host that has a valid certificate. So each

@@ -28,9 +28,9 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::Failure;
 use super::line::Line;
-use super::print::Form;
 use super::restore::Bar;
 use crate::ctl::flags::Flags;
+use crate::ctl::print::Format;
 
 mod list;
 
@@ -41,7 +41,7 @@ fn is_json(line: &Line) -> Result<bool, Failure> {
     line.no_operand()?;
     line.require(&["from"])?;
     match line.own_form()? {
-        form @ (Form::Simple | Form::Json) => Ok(form == Form::Json),
+        form @ (Format::Simple | Format::Json) => Ok(form == Format::Json),
         _ => Err(Failure::of_line("this command prints text or JSON: use -w simple or -w json")),
     }
 }

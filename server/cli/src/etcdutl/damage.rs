@@ -6,7 +6,7 @@ use holdfast_datadir::restore::{self, Accepted, Verdict};
 
 use super::Failure;
 use super::line::Line;
-use super::print::Form;
+use crate::ctl::print::Format;
 
 /// The exit code for damage that costs no data.
 const REDUNDANT: i32 = 2;
@@ -42,9 +42,9 @@ fn reported(code: i32) -> Failure {
     Failure { code, sentence: String::new() }
 }
 
-fn require_text(form: Form) -> Result<(), Failure> {
+fn require_text(form: Format) -> Result<(), Failure> {
     match form {
-        Form::Simple => Ok(()),
+        Format::Simple => Ok(()),
         _ => Err(Failure::of_line("this command prints only text: leave out --write-out")),
     }
 }

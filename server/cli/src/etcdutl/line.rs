@@ -8,9 +8,10 @@ use std::path::Path;
 
 use holdfast_tls::secrets;
 
-use super::print::Form;
+use super::print::unsupported;
 use super::{Failure, NAME};
 use crate::ctl::flags::{Flag, Flags, invalid};
+use crate::ctl::print::Format;
 
 /// The flags whose values need not be UTF-8. Only the first two may be empty.
 const PATHS: [&str; 6] = ["data-dir", "wal-dir", "archive-keys", "output", "snapshot", "work-dir"];
@@ -75,12 +76,14 @@ impl Line {
         })
     }
 
-    pub(crate) fn form(&self) -> Result<Form, Failure> {
-        Form::named(self.flags.text("write-out"))
+    /// Parses `--write-out`. As in etcdutl, commands that ignore this flag do not check its value.
+    pub(crate) fn form(&self) -> Result<Format, Failure> {
+        let text = "unsupported output format: use fields, json, simple or table";
+        Format::named(self.flags.text("write-out")).ok_or_else(|| unsupported(text))
     }
 
     /// For a bad `--write-out`, Holdfast's own commands have the exit code 1, not etcdutl's 4.
-    pub(crate) fn own_form(&self) -> Result<Form, Failure> {
+    pub(crate) fn own_form(&self) -> Result<Format, Failure> {
         self.form().map_err(|failure| failure.sentence.into())
     }
 }

@@ -7,36 +7,10 @@ use holdfast_client::exit::Exit;
 use serde_json::Value;
 
 use super::Failure;
+use crate::ctl::print::Format;
 use crate::ctl::print::table::draw;
 
-/// `--write-out`
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Form {
-    /// One line for each field.
-    Fields,
-    Json,
-    /// No command supports this format, as in etcd.
-    Protobuf,
-    /// Values with commas between them.
-    Simple,
-    Table,
-}
-
-impl Form {
-    /// Parses `--write-out`. As in etcdutl, commands that ignore this flag do not check its value.
-    pub(crate) fn named(name: &str) -> Result<Form, Failure> {
-        match name {
-            "fields" => Ok(Form::Fields),
-            "json" => Ok(Form::Json),
-            "protobuf" => Ok(Form::Protobuf),
-            "simple" => Ok(Form::Simple),
-            "table" => Ok(Form::Table),
-            _ => Err(unsupported("unsupported output format: use fields, json, simple or table")),
-        }
-    }
-}
-
-fn unsupported(sentence: &str) -> Failure {
+pub(super) fn unsupported(sentence: &str) -> Failure {
     Failure { code: Exit::BAD_FEATURE, sentence: sentence.to_owned() }
 }
 
@@ -53,25 +27,25 @@ pub(super) struct Field {
     pub value: Value,
 }
 
-pub(super) fn print(fields: &[Field], form: Form) -> Result<String, Failure> {
+pub(super) fn print(fields: &[Field], form: Format) -> Result<String, Failure> {
     let texts = || fields.iter().map(|field| field.text.clone()).collect::<Vec<_>>();
     Ok(match form {
-        Form::Simple => texts().join(", ") + "\n",
-        Form::Table => {
+        Format::Simple => texts().join(", ") + "\n",
+        Format::Table => {
             let titles: Vec<&str> = fields.iter().map(|field| field.title).collect();
             draw(&titles, &[texts()])
         }
-        Form::Json => {
+        Format::Json => {
             let pairs = fields.iter().map(|field| format!("\"{}\":{}", field.key, field.value));
             format!("{{{}}}\n", pairs.collect::<Vec<_>>().join(","))
         }
-        Form::Fields => {
+        Format::Fields => {
             let line = |field: &Field| match &field.value {
                 Value::String(text) => format!("\"{}\" : {text}\n", field.name),
                 value => format!("\"{}\" : {value}\n", field.name),
             };
             fields.iter().map(line).collect()
         }
-        Form::Protobuf => return Err(unsupported("protobuf not supported as output format")),
+        Format::Protobuf => return Err(unsupported("protobuf not supported as output format")),
     })
 }

@@ -11,7 +11,7 @@
 use std::io;
 use std::time::Duration;
 
-use holdfast_client::secure::Secure;
+use holdfast_client::secure::{ClientTls, Secure};
 use holdfast_core::store::Fault;
 use holdfast_host::discovery::clients::{Endpoint, endpoints};
 use holdfast_host::discovery::dns::{Resolver, SrvRecord};
@@ -20,7 +20,8 @@ use tokio::time::timeout;
 use tracing::{info, warn};
 
 use super::fault;
-use crate::ctl::flags::{Flag, Flags};
+use crate::ctl::complain;
+use crate::ctl::flags::Flags;
 
 /// How long the check of a member's certificate may take.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -43,7 +44,7 @@ pub(crate) async fn of(flags: &Flags, ca: &str) -> Result<Vec<Target>, Fault> {
     let given = given.map(|url| Target { url: url.to_owned(), record: None }).collect();
     let domain = flags.text("discovery-srv");
     if domain.is_empty() {
-        return named(given, "there are none");
+        return named(given);
     }
     let place = format!("--discovery-srv {domain}");
     let failed = |why: String| fault("cannot discover the cluster", &place, why);
@@ -72,7 +73,7 @@ pub(crate) async fn of(flags: &Flags, ca: &str) -> Result<Vec<Target>, Fault> {
         false => Ok(targets),
         // Falls back only to explicit endpoints. The default would be a local member that nobody
         // has named.
-        true if flags.changed("endpoints") => named(given, "there are none"),
+        true if flags.changed("endpoints") => named(given),
         true => Err(failed(
             "none of the discovered endpoints can be used: give --endpoints, or let those without TLS be used \
              with --insecure-discovery"
@@ -81,9 +82,9 @@ pub(crate) async fn of(flags: &Flags, ca: &str) -> Result<Vec<Target>, Fault> {
     }
 }
 
-fn named(given: Vec<Target>, why: &str) -> Result<Vec<Target>, Fault> {
+fn named(given: Vec<Target>) -> Result<Vec<Target>, Fault> {
     if given.is_empty() {
-        Err(fault("cannot use the endpoints", "--endpoints", why))
+        Err(fault("cannot use the endpoints", "--endpoints", "there are none"))
     } else {
         Ok(given)
     }
@@ -97,14 +98,12 @@ async fn refusal(endpoint: &Endpoint, ca: &str) -> Option<String> {
     if ca.is_empty() {
         return None;
     }
-    let mut flags = Flags::new(TLS_FLAGS.to_vec());
-    let route = flags.set("cacert", ca.as_bytes()).and_then(|()| {
-        Secure::of(&flags, "").route(&endpoint.url()).map_err(|exit| exit.sentence().into())
-    });
-    let route = match route {
+    let report = |why: &str| complain(&format!("{why}\n"));
+    let secure = Secure::new(ClientTls { cacert: ca.to_owned(), report, ..ClientTls::default() });
+    let route = match secure.route(&endpoint.url()) {
         // The gateway connects without an HTTP proxy. etcd makes this check without one, too.
         Ok(route) => route.direct(),
-        Err(why) => return Some(why),
+        Err(exit) => return Some(exit.sentence().to_owned()),
     };
     let connected = timeout(PATIENCE, route.connect()).await;
     let error = connected.ok()?.err()?;
@@ -123,15 +122,6 @@ fn wrong_certificate(error: &io::Error) -> Option<String> {
         _ => None,
     }
 }
-
-/// The flags that [`Secure`] reads.
-const TLS_FLAGS: &[Flag] = &[
-    Flag::text("cacert", "", ""),
-    Flag::text("cert", "", ""),
-    Flag::text("key", "", ""),
-    Flag::switch("insecure-transport", ""),
-    Flag::switch("insecure-skip-tls-verify", ""),
-];
 
 #[cfg(test)]
 mod tests {

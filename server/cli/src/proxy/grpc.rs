@@ -46,15 +46,15 @@ use holdfast_member::reception::{
     Accepted, ClientPort, ConnectionAcceptor, ConnectionLimit, Readiness, Spread,
 };
 use holdfast_net::grpc::{GrpcOptions, Streams};
+use holdfast_net::runtime::RuntimeTimer;
 use holdfast_net::runtime::socket::{Listener, Socket};
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
-use holdfast_net::runtime::{Runtime, RuntimeTimer};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use super::{endpoints, fault};
+use super::{accept, endpoints, fault};
 use crate::ctl::flags::Flags;
 use calls::{Proxy, ProxyServices};
 use members::{Members, Registration};
@@ -96,28 +96,12 @@ pub(crate) async fn run(flags: &Flags, mut signals: Signals) -> Result<i32, Faul
         signal = signals.next() => return Ok(signal),
         started = start(flags) => started?,
     };
-    let Started { proxy, mut listener, port, reception } = started;
-    let places = Arc::new(Semaphore::new(connections_max()));
-    let signal = loop {
-        let next = async {
-            let place = places.clone().acquire_owned().await.expect("nobody closes it");
-            (reception.runtime.accept(&mut listener).await, place)
-        };
-        let (accepted, place) = tokio::select! {
-            biased;
-            signal = signals.next() => break signal,
-            next = next => next,
-        };
-        match accepted {
-            Ok(client) => {
-                let (reception, port) = (reception.clone(), port.clone());
-                spawn_local(async move { reception.receive(&port, client, place).await });
-            }
-            // Only this connection has failed; the next one may succeed.
-            Err(_) => sleep(Duration::from_millis(50)).await,
-        }
+    let Started { proxy, listener, port, reception } = started;
+    let receive = |client, place| {
+        let (reception, port) = (reception.clone(), port.clone());
+        spawn_local(async move { reception.receive(&port, client, place).await });
     };
-    drop(listener);
+    let signal = accept(listener, connections_max(), &mut signals, receive).await;
     proxy.streams.drain();
     let gone = async {
         while proxy.streams.connections() > 0 {

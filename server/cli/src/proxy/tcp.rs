@@ -20,7 +20,6 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_core::store::Fault;
@@ -35,13 +34,13 @@ use holdfast_net::runtime::tokio_runtime::TokioRuntime;
 use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::io::copy_bidirectional_with_sizes;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
 use super::endpoints::{self, Target};
-use super::fault;
-use crate::ctl::flags::{Flag, Flags, Kind};
+use super::{accept, fault};
+use crate::ctl::flags::{Flag, Flags};
 
 /// How long a member may take to accept a connection.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -55,13 +54,7 @@ const BUFFER: usize = 32 << 10;
 /// The flags of `etcd gateway start`.
 pub(crate) const FLAGS: &[Flag] = &[
     Flag::text("listen-addr", "127.0.0.1:23790", "Address to listen on."),
-    Flag {
-        name: "endpoints",
-        short: None,
-        kind: Kind::List,
-        default: "127.0.0.1:2379",
-        help: "Members to connect to, comma-separated.",
-    },
+    Flag::list("endpoints", "127.0.0.1:2379", "Members to connect to, comma-separated."),
     Flag::text("discovery-srv", "", "Domain whose SRV records name the members."),
     Flag::text("discovery-srv-name", "", "Suffix of the service's name in these records."),
     Flag::switch("insecure-discovery", "Use records of members without TLS, too."),
@@ -97,28 +90,12 @@ pub(crate) async fn run(flags: &Flags, mut signals: Signals) -> Result<i32, Faul
         signal = signals.next() => return Ok(signal),
         started = start(flags) => started?,
     };
-    let (gateway, mut listener) = started;
+    let (gateway, listener) = started;
     // Each forwarded connection needs two open files.
-    let places = Arc::new(Semaphore::new((connections_max() / 2).max(1)));
-    loop {
-        let next = async {
-            let place = places.clone().acquire_owned().await.expect("nobody closes it");
-            (gateway.runtime.accept(&mut listener).await, place)
-        };
-        let (accepted, place) = tokio::select! {
-            biased;
-            signal = signals.next() => return Ok(signal),
-            next = next => next,
-        };
-        match accepted {
-            Ok(client) => {
-                let gateway = gateway.clone();
-                tokio::task::spawn_local(gateway.forward(client, place));
-            }
-            // Only this connection has failed; the next one may succeed.
-            Err(_) => sleep(Duration::from_millis(50)).await,
-        }
-    }
+    let places = (connections_max() / 2).max(1);
+    let forward =
+        |client, place| drop(tokio::task::spawn_local(gateway.clone().forward(client, place)));
+    Ok(accept(listener, places, &mut signals, forward).await)
 }
 
 async fn start(flags: &Flags) -> Result<(Rc<Gateway>, Listener), Fault> {

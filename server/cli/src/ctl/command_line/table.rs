@@ -42,124 +42,105 @@ pub(crate) const SECTIONS: [(&str, &[&str]); 5] = [
 
 const NONE: &[Flag] = &[];
 
-pub(super) const ROOT: Command = Command {
-    name: NAME,
-    alias: None,
-    usage: "",
-    help: "Reads, writes and watches keys, and looks after a cluster.",
-    details: "",
-    flags: NONE,
-    shared: GLOBAL,
-    below: &[
-        group("alarm", "Shows and clears alarms", NONE, ALARM),
-        group("check", "Judges a cluster by a load of puts", NONE, CHECK),
-        leaf(
-            "compaction",
-            "[options] <revision>",
-            "Drops history",
-            COMPACTION_FLAGS,
-            Action::Compaction,
-        ),
-        leaf(
-            "del",
-            "[options] <key> [range_end]",
-            "Deletes a key or a range",
-            DEL_FLAGS,
-            Action::Del,
-        ),
-        group("auth", "Switches authentication on and off", NONE, AUTH),
-        leaf(
-            "completion",
-            "[bash|zsh|fish|powershell]",
-            "Writes a script with which a shell completes commands and flags",
-            NONE,
-            Action::Completion,
-        )
-        .details(COMPLETION),
-        leaf(
-            "console",
-            "[options]",
-            "Shows members, keys and load in a browser",
-            CONSOLE_FLAGS,
-            Action::Console,
-        )
-        .details(CONSOLE),
-        leaf("defrag", "", "Gives back space", CLUSTER_FLAGS, Action::Defrag),
-        group("downgrade", "Prepares a cluster for an older version", NONE, DOWNGRADE),
-        leaf(
-            "elect",
-            "<election-name> [proposal]",
-            "Campaigns and leads, or observes with -l",
-            ELECT_FLAGS,
-            Action::Elect,
-        ),
-        group("endpoint", "Asks single endpoints", CLUSTER_FLAGS, ENDPOINT),
-        leaf(
-            "get",
-            "[options] <key> [range_end]",
-            "Reads a key or a range",
-            GET_FLAGS,
-            Action::Get,
-        ),
-        leaf("help", "[command]", "Shows the page of a command", NONE, Action::Help),
-        group("lease", "Makes, renews and ends leases", NONE, LEASE),
-        leaf(
-            "lock",
-            "<lockname> [exec-command arg1 arg2 ...]",
-            "Takes a lock and holds it until a signal or the end of the command",
-            LOCK_FLAGS,
-            Action::Lock,
-        ),
-        leaf(
-            "make-mirror",
-            "[options] <destination>",
-            "Copies keys to another cluster, and follows their changes",
-            MIRROR_FLAGS,
-            Action::MakeMirror,
-        )
-        .details(MIRROR),
-        group("member", "Looks after the members", NONE, MEMBER),
-        leaf("move-leader", "<name or id>", "Hands leadership over", NONE, Action::MoveLeader),
-        group("role", "Makes roles, and says what they may do", NONE, ROLE),
-        group("user", "Makes users, and grants them roles", NONE, USER),
-        leaf("options", "", "Lists the options of every command", NONE, Action::Options),
-        leaf(
-            "put",
-            "[options] <key> <value>",
-            "Writes a key; without a value reads it from the standard input",
-            PUT_FLAGS,
-            Action::Put,
-        )
-        .details(PUT),
-        group("snapshot", "Saves a member's data", NONE, SNAPSHOT),
-        group("takeover", "Moves a running cluster of etcd to Holdfast", NONE, TAKEOVER),
-        leaf(
-            "top",
-            "[options]",
-            "Shows which clients and prefixes cause the load",
-            TOP_FLAGS,
-            Action::Top,
-        ),
-        leaf(
-            "txn",
-            "[options]",
-            "Runs conditions and operations of the standard input as one transaction",
-            TXN_FLAGS,
-            Action::Txn,
-        )
-        .details(TXN),
-        leaf("version", "", "Shows the version", NONE, Action::Version),
-        leaf(
-            "watch",
-            "[options] [key or prefix] [range_end] [--] [exec-command arg1 arg2 ...]",
-            "Shows changes as they happen",
-            WATCH_FLAGS,
-            Action::Watch,
-        )
-        .details(WATCH),
-    ],
-    action: None,
-};
+pub(super) const ROOT: Command =
+    group(NAME, "Reads, writes and watches keys, and looks after a cluster.", GLOBAL, COMMANDS);
+
+const COMMANDS: &[Command] = &[
+    group("alarm", "Shows and clears alarms", NONE, ALARM),
+    group("check", "Judges a cluster by a load of puts", NONE, CHECK),
+    leaf(
+        "compaction",
+        "[options] <revision>",
+        "Drops history",
+        COMPACTION_FLAGS,
+        Action::Compaction,
+    ),
+    leaf("del", "[options] <key> [range_end]", "Deletes a key or a range", DEL_FLAGS, Action::Del),
+    group("auth", "Switches authentication on and off", NONE, AUTH),
+    leaf(
+        "completion",
+        "[bash|zsh|fish|powershell]",
+        "Writes a script with which a shell completes commands and flags",
+        NONE,
+        Action::Completion,
+    )
+    .details(COMPLETION),
+    leaf(
+        "console",
+        "[options]",
+        "Shows members, keys and load in a browser",
+        CONSOLE_FLAGS,
+        Action::Console,
+    )
+    .details(CONSOLE),
+    leaf("defrag", "", "Gives back space", CLUSTER_FLAGS, Action::Defrag),
+    group("downgrade", "Prepares a cluster for an older version", NONE, DOWNGRADE),
+    leaf(
+        "elect",
+        "<election-name> [proposal]",
+        "Campaigns and leads, or observes with -l",
+        ELECT_FLAGS,
+        Action::Elect,
+    ),
+    group("endpoint", "Asks single endpoints", CLUSTER_FLAGS, ENDPOINT),
+    leaf("get", "[options] <key> [range_end]", "Reads a key or a range", GET_FLAGS, Action::Get),
+    leaf("help", "[command]", "Shows the page of a command", NONE, Action::Help),
+    group("lease", "Makes, renews and ends leases", NONE, LEASE),
+    leaf(
+        "lock",
+        "<lockname> [exec-command arg1 arg2 ...]",
+        "Takes a lock and holds it until a signal or the end of the command",
+        LOCK_FLAGS,
+        Action::Lock,
+    ),
+    leaf(
+        "make-mirror",
+        "[options] <destination>",
+        "Copies keys to another cluster, and follows their changes",
+        MIRROR_FLAGS,
+        Action::MakeMirror,
+    )
+    .details(MIRROR),
+    group("member", "Looks after the members", NONE, MEMBER),
+    leaf("move-leader", "<name or id>", "Hands leadership over", NONE, Action::MoveLeader),
+    group("role", "Makes roles, and says what they may do", NONE, ROLE),
+    group("user", "Makes users, and grants them roles", NONE, USER),
+    leaf("options", "", "Lists the options of every command", NONE, Action::Options),
+    leaf(
+        "put",
+        "[options] <key> <value>",
+        "Writes a key; without a value reads it from the standard input",
+        PUT_FLAGS,
+        Action::Put,
+    )
+    .details(PUT),
+    group("snapshot", "Saves a member's data", NONE, SNAPSHOT),
+    group("takeover", "Moves a running cluster of etcd to Holdfast", NONE, TAKEOVER),
+    leaf(
+        "top",
+        "[options]",
+        "Shows which clients and prefixes cause the load",
+        TOP_FLAGS,
+        Action::Top,
+    ),
+    leaf(
+        "txn",
+        "[options]",
+        "Runs conditions and operations of the standard input as one transaction",
+        TXN_FLAGS,
+        Action::Txn,
+    )
+    .details(TXN),
+    leaf("version", "", "Shows the version", NONE, Action::Version),
+    leaf(
+        "watch",
+        "[options] [key or prefix] [range_end] [--] [exec-command arg1 arg2 ...]",
+        "Shows changes as they happen",
+        WATCH_FLAGS,
+        Action::Watch,
+    )
+    .details(WATCH),
+];
 
 const CONSOLE_FLAGS: &[Flag] = &[Flag::number("port", "the port on 127.0.0.1; 0 takes a free one")];
 
@@ -230,25 +211,15 @@ of the range by ETCDCTL_WATCH_RANGE_END.";
 const MIRROR_FLAGS: &[Flag] = &[
     Flag::text("prefix", "", "copy only keys that start with this"),
     Flag::number("rev", "copy only changes from this revision on"),
-    Flag {
-        name: "max-txn-ops",
-        short: None,
-        kind: Kind::Count,
-        default: "128",
-        help: "how many keys one transaction may write (0: any number)",
-    },
+    Flag::of("max-txn-ops", Kind::Count, "how many keys one transaction may write (0: any number)")
+        .by_default("128"),
     Flag::text("dest-prefix", "", "write this in place of the prefix"),
     Flag::switch("no-dest-prefix", "leave the prefix out"),
     Flag::text("dest-cert", "", "certificate to show to the destination"),
     Flag::text("dest-key", "", "key of that certificate"),
     Flag::text("dest-cacert", "", "who may have signed the destination's certificate"),
-    Flag {
-        name: "dest-insecure-transport",
-        short: None,
-        kind: Kind::Switch,
-        default: "true",
-        help: "talk to the destination without TLS",
-    },
+    Flag::switch("dest-insecure-transport", "talk to the destination without TLS")
+        .by_default("true"),
     Flag::text("dest-user", "", "name[:password] to authenticate with there"),
     Flag::text("dest-password", "", "password of that user"),
 ];
@@ -313,13 +284,8 @@ const DATASCALE_FLAGS: &[Flag] = &[
 
 const ELECT_FLAGS: &[Flag] = &[Flag::switch("listen", "show who leads, and every change").or('l')];
 
-const LOCK_FLAGS: &[Flag] = &[Flag {
-    name: "ttl",
-    short: None,
-    kind: Kind::Number,
-    default: "10",
-    help: "seconds that the lock outlives its holder",
-}];
+const LOCK_FLAGS: &[Flag] =
+    &[Flag::number("ttl", "seconds that the lock outlives its holder").by_default("10")];
 
 const HASH_FLAGS: &[Flag] = &[Flag::number("rev", "hash up to this revision (0: the newest)")];
 
@@ -482,13 +448,11 @@ const ROLE: &[Command] = &[
     ),
 ];
 
-const INTERACTIVE: Flag = Flag {
-    name: "interactive",
-    short: None,
-    kind: Kind::Switch,
-    default: "true",
-    help: "ask for the password on the terminal instead of the standard input",
-};
+const INTERACTIVE: Flag = Flag::switch(
+    "interactive",
+    "ask for the password on the terminal instead of the standard input",
+)
+.by_default("true");
 
 const USER_ADD_FLAGS: &[Flag] = &[
     INTERACTIVE,
@@ -570,13 +534,7 @@ const MEMBER_LIST_FLAGS: &[Flag] =
     &[Flag::text("consistency", "l", "l: linearizable, s: serializable")];
 
 pub(crate) const GLOBAL: &[Flag] = &[
-    Flag {
-        name: "endpoints",
-        short: None,
-        kind: Kind::List,
-        default: "127.0.0.1:2379",
-        help: "servers to talk to",
-    },
+    Flag::list("endpoints", "127.0.0.1:2379", "servers to talk to"),
     Flag::switch("debug", "print the options in use"),
     Flag::text("write-out", "simple", "output format: fields, json, protobuf, simple or table")
         .or('w'),
@@ -587,20 +545,8 @@ pub(crate) const GLOBAL: &[Flag] = &[
     Flag::span("keepalive-timeout", "6s", "how long to wait for the answer"),
     Flag::number("max-request-bytes", "largest request to send (0: 2 MiB)"),
     Flag::number("max-recv-bytes", "largest answer to take (0: 2 GiB)"),
-    Flag {
-        name: "insecure-transport",
-        short: None,
-        kind: Kind::Switch,
-        default: "true",
-        help: "talk without TLS",
-    },
-    Flag {
-        name: "insecure-discovery",
-        short: None,
-        kind: Kind::Switch,
-        default: "true",
-        help: "accept endpoints without TLS from DNS",
-    },
+    Flag::switch("insecure-transport", "talk without TLS").by_default("true"),
+    Flag::switch("insecure-discovery", "accept endpoints without TLS from DNS").by_default("true"),
     Flag::switch("insecure-skip-tls-verify", "do not check the server's certificate"),
     Flag::text("cert", "", "certificate to show to the server"),
     Flag::text("key", "", "key of that certificate"),

@@ -9,9 +9,10 @@
 
 use std::io::{BufRead, IsTerminal};
 
-use holdfast_client::client::{error_text, text};
+use holdfast_client::client::text;
 use holdfast_client::exit::Exit;
 use holdfast_client::{method, prefix_end};
+use holdfast_core::api::rejection::Rejection;
 use holdfast_net::proto::{authpb, etcdserverpb as pb};
 
 use crate::ctl::client::Client;
@@ -90,14 +91,14 @@ fn check(verb: Verb, count: usize) -> Result<(), Exit> {
             "role revoke-permission command requires role name and key [endkey] as its argument",
         ),
     };
-    if fits { Ok(()) } else { Err(Exit::new(Exit::BAD_ARGS, sentence)) }
+    if fits { Ok(()) } else { Err(Exit::bad_args(sentence)) }
 }
 
 /// Enables authentication. If only the role root is missing, creates it and grants it.
 async fn enable(mut session: Session) -> Result<(), Exit> {
     let client = Client::of(&mut session).await?;
     while let Err(failure) = client.ask(&method::AUTH_ENABLE, &pb::AuthEnableRequest {}).await {
-        if error_text(&failure.status) != ROOT_ROLE_MISSING {
+        if !failure.is(Rejection::RootRoleNotExist) {
             return Err(failure.into());
         }
         let (name, role) = ("root".to_owned(), "root".to_owned());
@@ -108,8 +109,6 @@ async fn enable(mut session: Session) -> Result<(), Exit> {
     crate::ctl::say(b"Authentication Enabled\n")
 }
 
-const ROOT_ROLE_MISSING: &str = "etcdserver: root user does not have root role";
-
 async fn disable(mut session: Session) -> Result<(), Exit> {
     let client = Client::of(&mut session).await?;
     client.ask(&method::AUTH_DISABLE, &pb::AuthDisableRequest {}).await?;
@@ -117,11 +116,8 @@ async fn disable(mut session: Session) -> Result<(), Exit> {
 }
 
 async fn status(mut session: Session) -> Result<(), Exit> {
-    let request = pb::AuthStatusRequest {};
-    Client::of(&mut session)
-        .await?
-        .perform(&method::AUTH_STATUS, &request, Answer::AuthStatus)
-        .await
+    let client = Client::of(&mut session).await?;
+    client.perform(&method::AUTH_STATUS, &pb::AuthStatusRequest {}, Answer::AuthStatus).await
 }
 
 /// The client, and the operands as text, because the server stores names as text.
@@ -274,13 +270,13 @@ fn new_user(session: &Session) -> Result<(Vec<u8>, Vec<u8>), Exit> {
     // Checked here, because a member answers an empty name with the same error as an expired login.
     // The client would retry for ever.
     if given.is_empty() {
-        return Err(Exit::new(Exit::ERROR, "etcdserver: user name is empty"));
+        return Err(Exit::error("etcdserver: user name is empty"));
     }
     if flags.switch("no-password") {
         return Ok((given.clone(), Vec::new()));
     }
     match (flags.bytes("new-user-password"), given.iter().position(|byte| *byte == b':')) {
-        (b"", Some(0)) => Err(Exit::new(Exit::BAD_ARGS, "empty user name is not allowed")),
+        (b"", Some(0)) => Err(Exit::bad_args("empty user name is not allowed")),
         (b"", Some(colon)) => Ok((given[..colon].to_vec(), given[colon + 1..].to_vec())),
         (b"", None) => Ok((given.clone(), new_password(session, given)?)),
         (password, _) => Ok((given.clone(), password.to_vec())),
@@ -298,16 +294,15 @@ fn new_password(session: &Session, name: &[u8]) -> Result<Vec<u8>, Exit> {
     }
     let name = String::from_utf8_lossy(name);
     let ask = |prompt: &str| {
-        ask_password(prompt)
-            .map_err(|why| Exit::new(Exit::BAD_ARGS, format!("failed to ask password: {why}")))
+        ask_password(prompt).map_err(|why| Exit::bad_args(format!("failed to ask password: {why}")))
     };
     let first = ask(&format!("Password of {name}: "))?;
     if first.is_empty() {
-        return Err(Exit::new(Exit::BAD_ARGS, "empty password"));
+        return Err(Exit::bad_args("empty password"));
     }
     let second = ask(&format!("Type password of {name} again for confirmation: "))?;
     if first != second {
-        return Err(Exit::new(Exit::BAD_ARGS, "given passwords are different"));
+        return Err(Exit::bad_args("given passwords are different"));
     }
     Ok(first)
 }
@@ -341,14 +336,14 @@ fn permission_type(text: &str) -> Result<i32, Exit> {
         "READ" => Ok(0),
         "WRITE" => Ok(1),
         "READWRITE" => Ok(2),
-        _ => Err(Exit::new(Exit::BAD_ARGS, format!("invalid permission type: {text}"))),
+        _ => Err(Exit::bad_args(format!("invalid permission type: {text}"))),
     }
 }
 
 fn permission_range(session: &Session, operands: &[Vec<u8>]) -> Result<(Vec<u8>, Vec<u8>), Exit> {
     let flags = &session.invocation.flags;
     let (prefix, from_key) = (flags.switch("prefix"), flags.switch("from-key"));
-    let refused = |sentence: &str| Err(Exit::new(Exit::BAD_ARGS, sentence));
+    let refused = |sentence: &str| Err(Exit::bad_args(sentence));
     let (key, end) = (operands[0].clone(), operands.get(1));
     if prefix && from_key && (key.is_empty() || end.is_none()) {
         return refused("--from-key and --prefix flags are mutually exclusive");

@@ -116,7 +116,7 @@ pub async fn datascale(mut session: Session) -> Result<(), Exit> {
     say(line.as_bytes())?;
     let stats = measure(&clients, &prefix, Pace::all(limit), SCALE).await;
     let after = resident(&settings, &endpoint, "after").await?;
-    let revision = remove(&clients[0], &prefix).await.map_err(|why| Exit::new(Exit::ERROR, why))?;
+    let revision = remove(&clients[0], &prefix).await.map_err(Exit::error)?;
     tidy(&session, &settings, &clients[0], revision).await?;
     if !stats.errors.is_empty() {
         say(failures(&stats).as_bytes())?;
@@ -325,11 +325,10 @@ async fn tidy(
     client: &Client,
     revision: Option<i64>,
 ) -> Result<(), Exit> {
-    let failed = |why: String| Exit::new(Exit::ERROR, why);
     if let Some(revision) = revision.filter(|_| session.invocation.flags.switch("auto-compact")) {
         say(format!("Compacting with revision {revision}\n").as_bytes())?;
         let request = pb::CompactionRequest { revision, physical: true };
-        within(client.patient().ask(&method::COMPACT, &request)).await.map_err(failed)?;
+        within(client.patient().ask(&method::COMPACT, &request)).await.map_err(Exit::error)?;
         say(format!("Compacted with revision {revision}\n").as_bytes())?;
     }
     if session.invocation.flags.switch("auto-defrag") {
@@ -338,7 +337,7 @@ async fn tidy(
             say(format!("Defragmenting {name}\n").as_bytes())?;
             let one = Client::new(settings.for_endpoint(endpoint))?.patient();
             let request = pb::DefragmentRequest {};
-            within(one.ask(&method::DEFRAGMENT, &request)).await.map_err(failed)?;
+            within(one.ask(&method::DEFRAGMENT, &request)).await.map_err(Exit::error)?;
             say(format!("Defragmented {name}\n").as_bytes())?;
         }
     }

@@ -61,7 +61,7 @@ pub async fn health(mut session: Session) -> Result<(), Exit> {
     }
     let is_well = all.iter().all(|health| health.error.is_empty());
     settings.printer.show(&Answer::Health(all))?;
-    if is_well { Ok(()) } else { Err(Exit::new(Exit::ERROR, "unhealthy cluster")) }
+    if is_well { Ok(()) } else { Err(Exit::error("unhealthy cluster")) }
 }
 
 async fn health_of(client: Client, endpoint: String) -> Health {
@@ -150,8 +150,7 @@ pub async fn endpoints(session: &Session, settings: &Settings) -> Result<Vec<Str
     let request = pb::MemberListRequest { linearizable: true };
     let answer = client.ask(&method::MEMBER_LIST, &request).await.map_err(|failure| {
         let why = error_text(&failure.status);
-        let text = format!("failed to fetch endpoints from etcd cluster member list: {why}");
-        Exit::new(Exit::ERROR, text)
+        Exit::error(format!("failed to fetch endpoints from etcd cluster member list: {why}"))
     })?;
     Ok(answer.members.into_iter().flat_map(|member| member.client_ur_ls).collect())
 }

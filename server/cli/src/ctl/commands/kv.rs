@@ -32,13 +32,11 @@ pub async fn get(mut session: Session) -> Result<(), Exit> {
     let flags = &session.invocation.flags;
     let printer = &mut settings.printer;
     if flags.switch("count-only") && printer.format != Format::Fields {
-        let text = "--count-only is only for `--write-out=fields`";
-        return Err(Exit::new(Exit::BAD_ARGS, text));
+        return Err(Exit::bad_args("--count-only is only for `--write-out=fields`"));
     }
     printer.value_only = flags.switch("print-value-only");
     if printer.value_only && printer.format != Format::Simple {
-        let text = "print-value-only is only for `--write-out=simple`";
-        return Err(Exit::new(Exit::BAD_ARGS, text));
+        return Err(Exit::bad_args("print-value-only is only for `--write-out=simple`"));
     }
     let decoding = Decoding::of(flags, *printer)?;
     let shown = |mut answer: pb::RangeResponse| {
@@ -104,7 +102,7 @@ pub async fn compaction(mut session: Session) -> Result<(), Exit> {
 pub fn range_request(flags: &Flags, operands: &[Vec<u8>]) -> Result<pb::RangeRequest, Exit> {
     let Some(key) = operands.first() else {
         let text = "get command needs one argument as key and an optional argument as range_end";
-        return Err(Exit::new(Exit::BAD_ARGS, text));
+        return Err(Exit::bad_args(text));
     };
     one_of(flags, "prefix", "from-key")?;
     one_of(flags, "keys-only", "count-only")?;
@@ -184,15 +182,12 @@ pub fn put_request(
     operands: &[Vec<u8>],
     input: impl Read,
 ) -> Result<pb::PutRequest, Exit> {
-    let needs = || {
-        let text = "put command needs 1 argument and input from stdin or 2 arguments";
-        Exit::new(Exit::BAD_ARGS, text)
-    };
+    let needs =
+        || Exit::bad_args("put command needs 1 argument and input from stdin or 2 arguments");
     let key = operands.first().ok_or_else(needs)?;
     let ignore_value = flags.switch("ignore-value");
     if ignore_value && operands.len() > 1 {
-        let text = "put command needs only 1 argument when 'ignore-value' is set";
-        return Err(Exit::new(Exit::BAD_ARGS, text));
+        return Err(Exit::bad_args("put command needs only 1 argument when 'ignore-value' is set"));
     }
     let value = match operands.get(1) {
         _ if ignore_value => Vec::new(),
@@ -200,7 +195,7 @@ pub fn put_request(
         None => read_value(input).ok_or_else(needs)?,
     };
     let lease = go_notation::parse_int(flags.text("lease"), 16).map_err(|reason| {
-        Exit::new(Exit::BAD_ARGS, format!("bad lease ID ({reason}), expecting ID in Hex"))
+        Exit::bad_args(format!("bad lease ID ({reason}), expecting ID in Hex"))
     })?;
     Ok(pb::PutRequest {
         key: key.clone().into(),
@@ -219,19 +214,14 @@ fn read_value(mut input: impl Read) -> Option<Vec<u8>> {
 }
 
 pub fn delete_request(flags: &Flags, operands: &[Vec<u8>]) -> Result<pb::DeleteRangeRequest, Exit> {
-    let [key, ends @ ..] = operands else { return Err(del_operands()) };
-    if ends.len() > 1 {
-        return Err(del_operands());
-    }
+    let ([key] | [key, _]) = operands else {
+        let text = "del command needs one argument as key and an optional argument as range_end";
+        return Err(Exit::bad_args(text));
+    };
     one_of(flags, "prefix", "from-key")?;
-    let (key, range_end) = span(flags, key, ends.first())?;
+    let (key, range_end) = span(flags, key, operands.get(1))?;
     let prev_kv = flags.switch("prev-kv");
     Ok(pb::DeleteRangeRequest { key: key.into(), range_end: range_end.into(), prev_kv })
-}
-
-fn del_operands() -> Exit {
-    let text = "del command needs one argument as key and an optional argument as range_end";
-    Exit::new(Exit::BAD_ARGS, text)
 }
 
 /// Warns and waits before a range is deleted, because the two operands may have been meant as two keys.
@@ -256,17 +246,17 @@ pub(crate) fn compaction_request(
     operands: &[Vec<u8>],
 ) -> Result<pb::CompactionRequest, Exit> {
     let [revision] = operands else {
-        return Err(Exit::new(Exit::BAD_ARGS, "compaction command needs 1 argument"));
+        return Err(Exit::bad_args("compaction command needs 1 argument"));
     };
-    let revision = go_notation::parse_int(&String::from_utf8_lossy(revision), 10)
-        .map_err(|reason| Exit::new(Exit::ERROR, reason))?;
+    let revision =
+        go_notation::parse_int(&String::from_utf8_lossy(revision), 10).map_err(Exit::error)?;
     Ok(pb::CompactionRequest { revision, physical: flags.switch("physical") })
 }
 
 fn one_of(flags: &Flags, one: &str, other: &str) -> Result<(), Exit> {
     if flags.switch(one) && flags.switch(other) {
         let text = format!("`--{one}` and `--{other}` cannot be set at the same time, choose one");
-        return Err(Exit::new(Exit::BAD_ARGS, text));
+        return Err(Exit::bad_args(text));
     }
     Ok(())
 }
@@ -277,7 +267,7 @@ fn span(flags: &Flags, key: &[u8], end: Option<&Vec<u8>>) -> Result<(Vec<u8>, Ve
     if end.is_some() && (prefix || from_key) {
         let text = "too many arguments, only accept one argument when `--prefix` or `--from-key` \
                     is set";
-        return Err(Exit::new(Exit::BAD_ARGS, text));
+        return Err(Exit::bad_args(text));
     }
     if !prefix && !from_key {
         return Ok((key.to_vec(), end.cloned().unwrap_or_default()));

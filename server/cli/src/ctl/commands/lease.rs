@@ -29,10 +29,10 @@ pub async fn grant(mut session: Session) -> Result<(), Exit> {
 
 pub fn grant_ttl(operands: &[Vec<u8>]) -> Result<i64, Exit> {
     let [ttl] = operands else {
-        return Err(Exit::new(Exit::BAD_ARGS, "lease grant command needs TTL argument"));
+        return Err(Exit::bad_args("lease grant command needs TTL argument"));
     };
     go_notation::parse_int(&String::from_utf8_lossy(ttl), 10)
-        .map_err(|reason| Exit::new(Exit::BAD_ARGS, format!("bad TTL ({reason})")))
+        .map_err(|reason| Exit::bad_args(format!("bad TTL ({reason})")))
 }
 
 pub async fn revoke(mut session: Session) -> Result<(), Exit> {
@@ -73,9 +73,9 @@ fn disconnected(exit: Exit) -> Exit {
 
 /// Parses the only operand as a lease id. `needs` is the error if there is not exactly one.
 pub fn lease_id(operands: &[Vec<u8>], needs: &str) -> Result<i64, Exit> {
-    let [id] = operands else { return Err(Exit::new(Exit::BAD_ARGS, needs)) };
+    let [id] = operands else { return Err(Exit::bad_args(needs)) };
     go_notation::parse_int(&String::from_utf8_lossy(id), 16).map_err(|reason| {
-        Exit::new(Exit::BAD_ARGS, format!("bad lease ID arg ({reason}), expecting ID in Hex"))
+        Exit::bad_args(format!("bad lease ID arg ({reason}), expecting ID in Hex"))
     })
 }
 

@@ -3,8 +3,8 @@
 //! They hold a lock or lead an election until a signal, the end of the given command, or the end of
 //! the lease.
 //!
-//! `lock_queue.rs` waits in line, [`holdfast_client::keeper`] keeps the lease alive, and [`guard`]
-//! runs the command. Laws:
+//! [`holdfast_client::lock_queue`] waits in line, [`holdfast_client::keeper`] keeps the lease
+//! alive, and [`guard`] runs the command. Laws:
 //!  1. The lease is renewed all the time. If it may end, or the holder's key is deleted, the exit code
 //!     is not 0.
 //!  2. At the end, the lease is revoked, which gives up the lock or the leadership. A lost lease is
@@ -25,6 +25,7 @@ use std::time::Duration;
 use holdfast_client::client::{DEADLINE, Failure};
 use holdfast_client::exit::Exit;
 use holdfast_client::keeper::{Keeper, Renewal};
+use holdfast_client::lock_queue::{Place, WaitError, oldest};
 use holdfast_client::method;
 use holdfast_client::watches::Watches;
 use holdfast_net::proto::etcdserverpb as pb;
@@ -34,7 +35,6 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, timeout};
 
 use crate::ctl::client::Client;
-use crate::ctl::lock_queue::{Place, oldest};
 use crate::ctl::print::Answer;
 use crate::ctl::{Session, complain};
 use guard::Guard;
@@ -56,7 +56,7 @@ pub async fn lock(mut session: Session) -> Result<(), Exit> {
         [name, command @ ..] => (name.clone(), command.to_vec()),
         [] => {
             let text = "lock takes a lock name argument and an optional command to execute";
-            return Err(Exit::new(Exit::BAD_ARGS, text));
+            return Err(Exit::bad_args(text));
         }
     };
     let ttl = session.invocation.flags.number("ttl");
@@ -72,7 +72,8 @@ pub async fn lock(mut session: Session) -> Result<(), Exit> {
         let first = first_in_line(&client, &name, lease.id, b"");
         let (place, revision) = lease.during(EXPIRED, signals.cancel(first)).await?;
         if command.is_empty() {
-            let shown = show_until_signal(&place, ["lock lost on init", EXPIRED], &mut signals);
+            let shown =
+                show_until_signal(&client, &place, ["lock lost on init", EXPIRED], &mut signals);
             return lease.during(EXPIRED, shown).await;
         }
         run(&command, &place, revision, &mut lease).await
@@ -101,7 +102,8 @@ pub async fn elect(mut session: Session) -> Result<(), Exit> {
     let led = async {
         let first = first_in_line(&client, &name, id, &value);
         let (place, _) = signals.cancel(first).await?;
-        show_until_signal(&place, ["elect: lost on init", ELECT_EXPIRED], &mut signals).await
+        show_until_signal(&client, &place, ["elect: lost on init", ELECT_EXPIRED], &mut signals)
+            .await
     };
     let result = lease.during(ELECT_EXPIRED, led).await;
     result.and(lease.revoke().await)
@@ -116,13 +118,17 @@ async fn first_in_line(
     value: &[u8],
 ) -> Result<(Place, i64), Exit> {
     let place = Place::take(client, name, lease, value).await?;
-    let revision = place.wait().await?;
+    let revision = place.wait().await.map_err(|error| match error {
+        WaitError::Call(failure) => failure.into(),
+        WaitError::Watch(reason) => Exit::error(reason),
+        WaitError::Lost => Exit::error("mutex: session is expired"),
+    })?;
     Ok((place, revision))
 }
 
 /// The name of the election, and the proposal; `None` if the command only listens.
 pub fn election(operands: &[Vec<u8>], listen: bool) -> Result<(Vec<u8>, Option<Vec<u8>>), Exit> {
-    let bad = |text: &str| Err(Exit::new(Exit::BAD_ARGS, text));
+    let bad = |text: &str| Err(Exit::bad_args(text));
     match (operands, listen) {
         ([name], true) => Ok((name.clone(), None)),
         ([name, proposal], false) => Ok((name.clone(), Some(proposal.clone()))),
@@ -209,7 +215,7 @@ impl Observer {
 }
 
 fn lost() -> Exit {
-    Exit::new(Exit::ERROR, "elect: observer lost")
+    Exit::error("elect: observer lost")
 }
 
 struct Lease {
@@ -248,7 +254,7 @@ impl Lease {
                 biased;
                 result = &mut work => return result,
                 is_held = self.renew() => if !is_held {
-                    return Err(Exit::new(Exit::ERROR, lost));
+                    return Err(Exit::error(lost));
                 },
             }
         }
@@ -265,7 +271,7 @@ impl Lease {
         let revoked = async {
             match timeout(REVOKE_MAX, revoked).await {
                 Ok(result) => result.map(drop).map_err(Exit::from),
-                Err(_) => Err(Exit::new(Exit::ERROR, DEADLINE)),
+                Err(_) => Err(Exit::error(DEADLINE)),
             }
         };
         // Listens anew, so that only a signal from now on cancels the revocation.
@@ -276,19 +282,20 @@ impl Lease {
 /// Shows the key that was taken, then waits for a signal. The two texts are the errors if the key is
 /// deleted before and after it is shown.
 async fn show_until_signal(
+    client: &Client,
     place: &Place,
     [missing, deleted]: [&str; 2],
     signals: &mut Signals,
 ) -> Result<(), Exit> {
     let answer = place.read().await?;
     if answer.kvs.is_empty() {
-        return Err(Exit::new(Exit::ERROR, missing));
+        return Err(Exit::error(missing));
     }
-    place.client.settings.printer.show(&Answer::Get(answer))?;
+    client.settings.printer.show(&Answer::Get(answer))?;
     tokio::select! {
         biased;
         () = signals.next() => Ok(()),
-        () = place.deleted() => Err(Exit::new(Exit::ERROR, deleted)),
+        () = place.deleted() => Err(Exit::error(deleted)),
     }
 }
 
@@ -301,9 +308,9 @@ async fn run(
 ) -> Result<(), Exit> {
     let variables =
         [("ETCD_LOCK_KEY", place.key.clone()), ("ETCD_LOCK_REV", revision.to_string().into())];
-    let mut guard = Guard::start(words, &variables, &lease.keeper).await.map_err(|cause| {
-        Exit::new(Exit::ERROR, format!("starting the guard of the command: {cause}"))
-    })?;
+    let mut guard = Guard::start(words, &variables, &lease.keeper)
+        .await
+        .map_err(|cause| Exit::error(format!("starting the guard of the command: {cause}")))?;
     let mut deleted = pin!(place.deleted());
     lease.is_lost = loop {
         tokio::select! {
@@ -332,7 +339,7 @@ struct Signals {
 
 impl Signals {
     fn listen() -> Result<Signals, Exit> {
-        let broken = |cause| Exit::new(Exit::ERROR, format!("listening for signals: {cause}"));
+        let broken = |cause| Exit::error(format!("listening for signals: {cause}"));
         let interrupt = signal(SignalKind::interrupt()).map_err(broken)?;
         let terminate = signal(SignalKind::terminate()).map_err(broken)?;
         Ok(Signals { interrupt, terminate })
@@ -351,7 +358,7 @@ impl Signals {
         tokio::select! {
             biased;
             result = wait => result,
-            () = self.next() => Err(Exit::new(Exit::ERROR, "context canceled")),
+            () = self.next() => Err(Exit::error("context canceled")),
         }
     }
 }

@@ -113,24 +113,23 @@ async fn find_leader(settings: &Settings) -> Result<(Client, u64), Exit> {
     }
     let mut failure = None;
     while let Some(ended) = asked.join_next().await {
-        match ended.map_err(|cause| Exit::new(Exit::ERROR, cause))? {
+        match ended.map_err(Exit::error)? {
             Ok(Some(found)) => return Ok(found),
             Ok(None) => {}
             Err(why) => failure = Some(why),
         }
     }
     let given = settings.endpoints.join(" ");
-    let none = Exit::new(Exit::BAD_ARGS, format!("no leader endpoint given at [{given}]"));
+    let none = Exit::bad_args(format!("no leader endpoint given at [{given}]"));
     Err(failure.map_or(none, Exit::from))
 }
 
 /// Parses the id of the new leader from the operands of `move-leader`.
 pub fn transferee(operands: &[Vec<u8>]) -> Result<u64, Exit> {
     let [id] = operands else {
-        return Err(Exit::new(Exit::BAD_ARGS, "move-leader command needs 1 argument"));
+        return Err(Exit::bad_args("move-leader command needs 1 argument"));
     };
-    go_notation::parse_uint(&String::from_utf8_lossy(id), 16)
-        .map_err(|why| Exit::new(Exit::BAD_ARGS, why))
+    go_notation::parse_uint(&String::from_utf8_lossy(id), 16).map_err(Exit::bad_args)
 }
 
 pub async fn downgrade(mut session: Session, action: DowngradeAction) -> Result<(), Exit> {
@@ -150,7 +149,7 @@ fn target_version(operands: &[Vec<u8>]) -> Result<String, Exit> {
         [version] => return Ok(text(version)?),
         _ => "too many arguments",
     };
-    Err(Exit::new(Exit::BAD_ARGS, text))
+    Err(Exit::bad_args(text))
 }
 
 /// Runs `snapshot save`. It has no time limit, unless `--command-timeout` is given.
@@ -161,11 +160,10 @@ pub(crate) async fn snapshot_save(mut session: Session) -> Result<(), Exit> {
         (_, true) => {
             let text = "--stdout takes no filename, and writes to no terminal: redirect the output, \
                         and leave out the flag -t of kubectl exec";
-            return Err(Exit::new(Exit::BAD_ARGS, text));
+            return Err(Exit::bad_args(text));
         }
         _ => {
-            let text = "snapshot save expects one argument <filename>";
-            return Err(Exit::new(Exit::BAD_ARGS, text));
+            return Err(Exit::bad_args("snapshot save expects one argument <filename>"));
         }
     };
     let settings = Settings::of(&mut session).await?;
@@ -255,8 +253,7 @@ async fn receive(
     let (mut hash, mut held, mut bytes) = (Context::new(&SHA256), Vec::new(), 0_u64);
     let (mut version, mut progress) = (String::new(), Progress::start());
     let (to_writer, pieces) = mpsc::channel(WAITING_PIECES);
-    let writer =
-        start_aside(move || write(pieces)).map_err(|cause| Exit::new(Exit::ERROR, cause))?;
+    let writer = start_aside(move || write(pieces)).map_err(Exit::error)?;
     while let Some(piece) = stream.next(client).await.map_err(|failure| {
         failure.exit(Exit::INTERRUPTED, |why| format!("could not write snapshot: {why}"))
     })? {
@@ -341,6 +338,6 @@ pub async fn hash_kv(mut session: Session) -> Result<(), Exit> {
 fn nothing(session: &Session, text: &str) -> Result<(), Exit> {
     match session.operands() {
         [] => Ok(()),
-        _ => Err(Exit::new(Exit::BAD_ARGS, text)),
+        _ => Err(Exit::bad_args(text)),
     }
 }

@@ -83,7 +83,7 @@ pub(super) fn changed(
 /// The name of a new member.
 pub fn name_of(operands: &[Vec<u8>]) -> Result<Vec<u8>, Exit> {
     match operands {
-        [] => Err(Exit::new(Exit::BAD_ARGS, "member name not provided")),
+        [] => Err(Exit::bad_args("member name not provided")),
         [name] => Ok(name.clone()),
         several => {
             let mut why = "too many arguments".to_owned();
@@ -92,7 +92,7 @@ pub fn name_of(operands: &[Vec<u8>]) -> Result<Vec<u8>, Exit> {
                     why.push_str(&format!(", did you mean --peer-urls={operand}"));
                 }
             }
-            Err(Exit::new(Exit::BAD_ARGS, why))
+            Err(Exit::bad_args(why))
         }
     }
 }
@@ -100,20 +100,19 @@ pub fn name_of(operands: &[Vec<u8>]) -> Result<Vec<u8>, Exit> {
 /// A member's id, in hexadecimal.
 pub fn id_of(operands: &[Vec<u8>]) -> Result<u64, Exit> {
     let [operand] = operands else {
-        return Err(Exit::new(Exit::BAD_ARGS, "member ID is not provided"));
+        return Err(Exit::bad_args("member ID is not provided"));
     };
-    go_notation::parse_uint(&String::from_utf8_lossy(operand), 16).map_err(|why| {
-        Exit::new(Exit::BAD_ARGS, format!("bad member ID arg ({why}), expecting ID in Hex"))
-    })
+    go_notation::parse_uint(&String::from_utf8_lossy(operand), 16)
+        .map_err(|why| Exit::bad_args(format!("bad member ID arg ({why}), expecting ID in Hex")))
 }
 
 pub(super) fn urls_of(session: &Session) -> Result<String, Exit> {
     match session.invocation.flags.bytes("peer-urls") {
-        b"" => Err(Exit::new(Exit::BAD_ARGS, "member peer urls not provided")),
+        b"" => Err(Exit::bad_args("member peer urls not provided")),
         urls => {
             let urls = text(urls)?;
             let checked = urls.split(',').try_for_each(|url| MemberUrl::parse(url).map(drop));
-            checked.map_err(|why| Exit::new(Exit::ERROR, why))?;
+            checked.map_err(Exit::error)?;
             Ok(urls)
         }
     }

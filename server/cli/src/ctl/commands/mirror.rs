@@ -44,7 +44,7 @@ use crate::ctl::{Session, complain, say};
 /// Runs `make-mirror`. It ends only with an error.
 pub async fn run(mut session: Session) -> Result<(), Exit> {
     let [destination] = session.operands() else {
-        return Err(Exit::new(Exit::BAD_ARGS, "make-mirror takes one destination argument"));
+        return Err(Exit::bad_args("make-mirror takes one destination argument"));
     };
     let destination = String::from_utf8_lossy(destination).into_owned();
     let names = Names::of(&session.invocation.flags)?;
@@ -63,7 +63,7 @@ pub async fn run(mut session: Session) -> Result<(), Exit> {
     if names.is_circular() && is_same_cluster(&source, &there, &greeting.header).await? {
         let text = "the destination is the source, and the copies would be copied again: use another \
                     --dest-prefix";
-        return Err(Exit::new(Exit::BAD_ARGS, text));
+        return Err(Exit::bad_args(text));
     }
     let revision = flags.number("rev");
     let written = Arc::new(AtomicU64::new(0));
@@ -107,7 +107,7 @@ async fn is_same_cluster(
     header: &Option<pb::ResponseHeader>,
 ) -> Result<bool, Exit> {
     let (source, destination) = (source.patient(), destination.patient());
-    let id = identity::random().map_err(|error| Exit::new(Exit::ERROR, error))?;
+    let id = identity::random().map_err(Exit::error)?;
     let id = (id >> 1).max(1).cast_signed();
     let question = pb::LeaseTimeToLiveRequest { id, keys: false };
     let ask = async || source.ask(&method::LEASE_TIME_TO_LIVE, &question).await;
@@ -156,7 +156,7 @@ impl Names {
             true if !other.is_empty() => {
                 let text = "`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, \
                             choose one";
-                return Err(Exit::new(Exit::BAD_ARGS, text));
+                return Err(Exit::bad_args(text));
             }
             true => b"".as_slice(),
             false if other.is_empty() => prefix,
@@ -176,8 +176,7 @@ impl Names {
             false => Ok(name.into()),
             true => {
                 let key = go_notation::quote_bytes(key);
-                let text = format!("nothing is left of the key {key}: use --dest-prefix");
-                Err(Exit::new(Exit::ERROR, text))
+                Err(Exit::error(format!("nothing is left of the key {key}: use --dest-prefix")))
             }
         }
     }
@@ -212,7 +211,7 @@ impl Mirror {
                     self.copy().await?;
                 }
                 NO_LEADER => sleep(BETWEEN_ATTEMPTS).await,
-                _ => return Err(Exit::new(Exit::ERROR, reason)),
+                _ => return Err(Exit::error(reason)),
             }
         }
     }

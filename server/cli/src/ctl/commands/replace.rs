@@ -57,7 +57,7 @@ struct Replacement {
 pub(crate) async fn run(mut session: Session) -> Result<(), Exit> {
     let operand = text(&name_of(session.operands())?)?;
     if operand.is_empty() {
-        return Err(Exit::new(Exit::BAD_ARGS, "member name not provided"));
+        return Err(Exit::bad_args("member name not provided"));
     }
     let is_given = !session.invocation.flags.bytes("peer-urls").is_empty();
     let given = is_given.then(|| urls_of(&session)).transpose()?;
@@ -165,14 +165,8 @@ impl Replacement {
         for url in urls.chain(&settings.endpoints).collect::<BTreeSet<_>>() {
             let client = Client::quiet(settings.for_endpoint(url))?;
             asked.spawn(async move {
-                Some(
-                    client
-                        .ask(&method::STATUS, &pb::StatusRequest {})
-                        .await
-                        .ok()?
-                        .header?
-                        .member_id,
-                )
+                let status = client.ask(&method::STATUS, &pb::StatusRequest {}).await.ok()?;
+                Some(status.header?.member_id)
             });
         }
         Ok(asked.join_all().await.into_iter().flatten().collect())
@@ -185,7 +179,7 @@ impl Replacement {
         ));
         let request = pb::MemberRemoveRequest { id };
         match self.repeat(async |client| client.ask(&method::MEMBER_REMOVE, &request).await).await {
-            Err(failure) if !is(&failure, Rejection::MemberNotFound) => Err(failure.into()),
+            Err(failure) if !failure.is(Rejection::MemberNotFound) => Err(failure.into()),
             _ => Ok(()),
         }
     }
@@ -198,7 +192,7 @@ impl Replacement {
             Ok(answer) => return Ok(answer.member.unwrap_or_default().id),
             Err(failure) => failure,
         };
-        if is(&failure, Rejection::PeerUrlExists) {
+        if failure.is(Rejection::PeerUrlExists) {
             let members = self.list().await?.members;
             let has_urls = |one: &&pb::Member| one.peer_ur_ls.iter().any(|url| urls.contains(url));
             return match members.iter().find(has_urls) {
@@ -210,7 +204,7 @@ impl Replacement {
             };
         }
         let mut remedy = "remove the cause".to_owned();
-        if is(&failure, Rejection::TooManyLearners) {
+        if failure.is(Rejection::TooManyLearners) {
             // An earlier run with other URLs may have left a learner that has never started.
             let members = self.list().await?.members;
             if let Some(unused) = members.iter().find(|one| one.is_learner && one.name.is_empty()) {
@@ -262,7 +256,7 @@ impl Replacement {
                     async |client: Client| client.ask(&method::MEMBER_PROMOTE, &request).await;
                 let passing = [Rejection::LearnerNotReady, Rejection::MemberNotLearner];
                 if let Err(failure) = self.repeat(promote).await
-                    && !passing.into_iter().any(|why| is(&failure, why))
+                    && !passing.into_iter().any(|why| failure.is(why))
                 {
                     return Err(failure.into());
                 }
@@ -294,7 +288,7 @@ impl Replacement {
                 result => return result,
             };
             let is_late = failure.status.code() == Code::DeadlineExceeded;
-            if is_late || is(&failure, Rejection::NotSupportedForLearner) {
+            if is_late || failure.is(Rejection::NotSupportedForLearner) {
                 self.client.move_on();
             } else if !self.client.is_passing(&failure) {
                 return Err(failure);
@@ -316,12 +310,8 @@ async fn listens(member: &pb::Member) -> bool {
     false
 }
 
-fn is(failure: &Failure, why: Rejection) -> bool {
-    failure.status.message() == why.to_string()
-}
-
 fn refuse<T>(why: String) -> Result<T, Exit> {
-    Err(Exit::new(Exit::ERROR, why))
+    Err(Exit::error(why))
 }
 
 /// The advice to print if an existing member already has the new member's peer URL.

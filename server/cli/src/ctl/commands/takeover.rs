@@ -68,7 +68,7 @@ pub(crate) async fn run(session: Session, goal: Option<Program>) -> Result<(), E
 
 async fn perform(mut session: Session, goal: Option<Program>) -> Result<(), Exit> {
     if !session.operands().is_empty() {
-        return Err(Exit::new(Exit::BAD_ARGS, "takeover commands take only flags: see --help"));
+        return Err(Exit::bad_args("takeover commands take only flags: see --help"));
     }
     let client = Client::of(&mut session).await?;
     match (goal, client.settings.printer.format) {
@@ -82,14 +82,13 @@ async fn perform(mut session: Session, goal: Option<Program>) -> Result<(), Exit
             };
             say(shown.as_bytes())?;
             match cluster.survey.members.iter().find_map(Seen::difference) {
-                Some(_) => Err(refused("a member of Holdfast differs from etcd")),
+                Some(_) => Err(Exit::error("a member of Holdfast differs from etcd")),
                 None => Ok(()),
             }
         }
-        _ => Err(Exit::new(
-            Exit::BAD_ARGS,
-            "this command lacks that output format: `takeover status` has json",
-        )),
+        _ => {
+            Err(Exit::bad_args("this command lacks that output format: `takeover status` has json"))
+        }
     }
 }
 
@@ -98,14 +97,14 @@ async fn advance(client: &Client, goal: Program, flags: &Flags) -> Result<(), Ex
     let cluster = Cluster::survey(client).await?;
     let chosen = match text(flags.bytes("member"))?.trim() {
         "" => newcomer.as_ref().and_then(|new| cluster.learner_at(&new.peer_urls)),
-        name => Some(cluster.find(name).map_err(refused)?),
+        name => Some(cluster.find(name).map_err(Exit::error)?),
     };
     // `--member` with a learner means "remove it". The planner would read it as "about to start",
     // so it is not passed on.
     let is_voter = |id: &MemberId| cluster.members.iter().any(|it| it.id == id.0 && !it.is_learner);
     let step = cluster
         .step(goal, chosen.filter(|id| newcomer.is_some() || is_voter(id)))
-        .map_err(refused)?;
+        .map_err(Exit::error)?;
     let order = Order { goal, step, chosen, newcomer };
     order.check(&cluster)?;
     let start = |cluster| {
@@ -128,7 +127,7 @@ async fn advance(client: &Client, goal: Program, flags: &Flags) -> Result<(), Ex
         || step == Step::Add && order.newcomer.is_none()
         || step == Step::Switch && !flags.switch("confirm-switch")
     {
-        return Err(refused(format!("the next step is: {described}")));
+        return Err(Exit::error(format!("the next step is: {described}")));
     }
     say(format!("Step: {described}.\n").as_bytes())?;
     let after = order.carry_out(cluster.client_of_voters(client)?, cluster.clone()).await?;
@@ -137,13 +136,12 @@ async fn advance(client: &Client, goal: Program, flags: &Flags) -> Result<(), Ex
 
 impl Newcomer {
     fn of(flags: &Flags) -> Result<Option<Newcomer>, Exit> {
-        let wrong = |why: String| Exit::new(Exit::BAD_ARGS, why);
         match ["name", "peer-urls", "client-urls"].map(|flag| flags.bytes(flag).is_empty()) {
             [true, true, true] => return Ok(None),
             [false, false, false] => {}
             _ => {
-                return Err(wrong(
-                    "a new member needs all of --name, --peer-urls and --client-urls".into(),
+                return Err(Exit::bad_args(
+                    "a new member needs all of --name, --peer-urls and --client-urls",
                 ));
             }
         }
@@ -151,18 +149,18 @@ impl Newcomer {
             let url = |url: &str| MemberUrl::parse(url.trim()).map(|url| url.to_string());
             text(flags.bytes(flag))?
                 .split(',')
-                .map(|one| url(one).map_err(|why| wrong(format!("--{flag}: {why}"))))
+                .map(|one| url(one).map_err(|why| Exit::bad_args(format!("--{flag}: {why}"))))
                 .collect()
         };
         let name = text(flags.bytes("name"))?;
         if name.contains(|one: char| ",=&;%+".contains(one) || one.is_control()) {
-            return Err(wrong(format!(
+            return Err(Exit::bad_args(format!(
                 "--initial-cluster cannot list the name {name:?}: choose a simpler one"
             )));
         }
         let (peer_urls, client_urls) = (urls("peer-urls")?, urls("client-urls")?);
         if let Some(url) = peer_urls.iter().find(|url| client_urls.contains(url)) {
-            return Err(wrong(format!(
+            return Err(Exit::bad_args(format!(
                 "--peer-urls and --client-urls both have {url}: choose two ports"
             )));
         }
@@ -180,7 +178,7 @@ impl Order {
         };
         let fits = match (self.step, &self.newcomer) {
             (Step::Add, Some(new)) if cluster.members.iter().any(|old| shares(new, old)) => {
-                return Err(refused("another member has that name, or one of those URLs"));
+                return Err(Exit::error("another member has that name, or one of those URLs"));
             }
             (Step::Add, _) | (Step::Switch, None) => self.chosen.is_none(),
             (Step::Start(id), Some(new)) => cluster.learner_at(&new.peer_urls) == Some(id),
@@ -197,7 +195,7 @@ impl Order {
         if fits {
             Ok(())
         } else {
-            Err(refused(format!("the flags do not fit the next step, which is: {step}")))
+            Err(Exit::error(format!("the flags do not fit the next step, which is: {step}")))
         }
     }
 
@@ -229,7 +227,7 @@ impl Order {
                 match steps {
                     _ if steps.contains(&Ok(self.step)) => self.attempt(&client, &cluster).await?,
                     [Ok(_), ..] => {
-                        return Err(refused(
+                        return Err(Exit::error(
                             "the cluster has changed meanwhile: see `takeover status`",
                         ));
                     }
@@ -238,7 +236,7 @@ impl Order {
             };
             cluster = loop {
                 if Instant::now() > end {
-                    return Err(refused(format!(
+                    return Err(Exit::error(format!(
                         "{why}. See `takeover status` before the next step"
                     )));
                 }
@@ -273,31 +271,22 @@ impl Order {
             Step::Add => {
                 let peer_ur_ls =
                     self.newcomer.iter().flat_map(|new| new.peer_urls.clone()).collect();
-                asked
-                    .ask(&pb::MEMBER_ADD, &pb::MemberAddRequest { peer_ur_ls, is_learner: true })
-                    .await
-                    .map(drop)
+                let request = pb::MemberAddRequest { peer_ur_ls, is_learner: true };
+                asked.ask(&pb::MEMBER_ADD, &request).await.map(drop)
             }
-            Step::Promote(id) => asked
-                .ask(&pb::MEMBER_PROMOTE, &pb::MemberPromoteRequest { id: id.0 })
-                .await
-                .map(drop),
-            Step::Remove(id) => {
-                asked.ask(&pb::MEMBER_REMOVE, &pb::MemberRemoveRequest { id: id.0 }).await.map(drop)
+            Step::Promote(MemberId(id)) => {
+                asked.ask(&pb::MEMBER_PROMOTE, &pb::MemberPromoteRequest { id }).await.map(drop)
             }
-            Step::MoveLeader(id) => asked
-                .ask(&pb::MOVE_LEADER, &pb::MoveLeaderRequest { target_id: id.0 })
-                .await
-                .map(drop),
+            Step::Remove(MemberId(id)) => {
+                asked.ask(&pb::MEMBER_REMOVE, &pb::MemberRemoveRequest { id }).await.map(drop)
+            }
+            Step::MoveLeader(MemberId(target_id)) => {
+                asked.ask(&pb::MOVE_LEADER, &pb::MoveLeaderRequest { target_id }).await.map(drop)
+            }
             Step::Switch => {
                 let action = pb::downgrade_request::DowngradeAction::Enable.into();
-                asked
-                    .ask(
-                        &pb::DOWNGRADE,
-                        &pb::DowngradeRequest { action, version: SWITCH_TARGET.into() },
-                    )
-                    .await
-                    .map(drop)
+                let request = pb::DowngradeRequest { action, version: SWITCH_TARGET.into() };
+                asked.ask(&pb::DOWNGRADE, &request).await.map(drop)
             }
             Step::Start(_) | Step::Done => Ok(()),
         };
@@ -321,9 +310,5 @@ fn may_pass(failure: &Failure) -> bool {
         Rejection::MemberNotFound,
     ];
     matches!(failure.status.code(), Code::Unavailable | Code::DeadlineExceeded)
-        || passing.iter().any(|why| why.text() == failure.status.message())
-}
-
-fn refused(why: impl Into<String>) -> Exit {
-    Exit::new(Exit::ERROR, why.into())
+        || passing.into_iter().any(|why| failure.is(why))
 }

@@ -93,14 +93,14 @@ const SECTIONS: [Section; 6] = [
 pub(crate) async fn run(mut session: Session) -> Result<(), Exit> {
     let rows = usize::try_from(session.invocation.flags.number("limit"));
     let (Ok(rows), []) = (rows, session.operands()) else {
-        return Err(Exit::new(Exit::BAD_ARGS, "top takes no arguments, and no negative --limit"));
+        return Err(Exit::bad_args("top takes no arguments, and no negative --limit"));
     };
     let settings = Settings::of(&mut session).await?;
     let is_json = match settings.printer.format {
         Format::Json => true,
         Format::Simple | Format::Table => false,
         _ => {
-            return Err(Exit::new(Exit::BAD_ARGS, "top prints the formats simple, table and json"));
+            return Err(Exit::bad_args("top prints the formats simple, table and json"));
         }
     };
     let flags = &session.invocation.flags;
@@ -149,8 +149,7 @@ async fn follow<'a>(
 
 async fn ask_all(clients: &[Target]) -> Vec<Report<'_>> {
     let begin = |Target { client, expected, .. }: &Target| {
-        let client =
-            client.as_ref().map(Client::restarted).map_err(|why| Exit::new(Exit::ERROR, why));
+        let client = client.as_ref().map(Client::restarted).map_err(Exit::error);
         let expected = *expected;
         tokio::spawn(async move { ask(client?, expected).await })
     };
@@ -171,10 +170,10 @@ async fn ask(client: Client, expected: Option<u64>) -> Result<Value, Exit> {
             })
         })?;
     if expected.is_some_and(|id| id != answer.header.unwrap_or_default().member_id) {
-        return Err(Exit::new(Exit::ERROR, "its client URL leads to another member"));
+        return Err(Exit::error("its client URL leads to another member"));
     }
     let missing = "the member reports no load: it is etcd, or an older release of Holdfast";
-    serde_json::from_slice(&answer.json).map_err(|_| Exit::new(Exit::ERROR, missing))
+    serde_json::from_slice(&answer.json).map_err(|_| Exit::error(missing))
 }
 
 /// The text that replaces the terminal's content. Without a limit, the tables fill the terminal.

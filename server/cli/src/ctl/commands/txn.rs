@@ -28,7 +28,7 @@ use crate::ctl::{Session, command_line};
 
 pub async fn run(mut session: Session) -> Result<(), Exit> {
     if !session.operands().is_empty() {
-        return Err(Exit::new(Exit::BAD_ARGS, "txn command does not accept argument"));
+        return Err(Exit::bad_args("txn command does not accept argument"));
     }
     let client = Client::of(&mut session).await?;
     // A wrong password is reported before the user types a transaction.

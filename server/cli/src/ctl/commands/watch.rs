@@ -61,7 +61,7 @@ impl Preset {
         if key.is_empty() && !end.is_empty() {
             let end = go_notation::quote_bytes(end);
             let text = format!("ETCDCTL_WATCH_KEY is empty but got ETCDCTL_WATCH_RANGE_END={end}");
-            return Err(Exit::new(Exit::BAD_ARGS, text));
+            return Err(Exit::bad_args(text));
         }
         let given = [key, end].into_iter().filter(|text| !text.is_empty());
         Ok(Preset(given.map(<[u8]>::to_vec).collect()))
@@ -78,7 +78,7 @@ pub struct Plan {
 impl Plan {
     /// Parses the operands: key, range end, and a command after `--`.
     pub fn of(flags: &Flags, operands: &Operands, preset: &Preset) -> Result<Plan, Exit> {
-        let bad = |text: &str| Err(Exit::new(Exit::BAD_ARGS, text));
+        let bad = |text: &str| Err(Exit::bad_args(text));
         let split = operands.before_dashes.unwrap_or(operands.all.len());
         let (keys, exec) = operands.all.split_at(split);
         if operands.before_dashes.is_some() && exec.is_empty() {
@@ -256,8 +256,8 @@ fn understand(line: &[u8], preset: &Preset) -> Line {
         Some(b"watch") => {
             let mut flags = command_line::watch_flags();
             let plan = flags.parse(&words[1..]).map_err(|error| match error {
-                FlagError::Help => Exit::new(Exit::BAD_ARGS, "pflag: help requested"),
-                FlagError::Bad(text) => Exit::new(Exit::BAD_ARGS, text),
+                FlagError::Help => Exit::bad_args("pflag: help requested"),
+                FlagError::Bad(text) => Exit::bad_args(text),
             });
             match plan.and_then(|operands| Plan::of(&flags, &operands, preset)) {
                 Ok(plan) => Line::Watch(Box::new(plan)),

@@ -132,7 +132,7 @@ impl Members {
                 let token = token.0.strip_prefix(b"Bearer ").unwrap_or(&token.0);
                 let login = HeaderValue::from_bytes(&[b"Bearer ", token].concat());
                 let text = "the token has characters that no token has";
-                Some(login.map_err(|_| Exit::new(Exit::BAD_ARGS, text))?)
+                Some(login.map_err(|_| Exit::bad_args(text))?)
             }
             _ => None,
         };

@@ -16,7 +16,6 @@ use crate::ctl::commands::maintenance::Hash;
 use crate::ctl::json::{Json, Object};
 
 pub fn value(answer: &Answer, hex: bool) -> Json {
-    let headed = |header: &Option<pb::ResponseHeader>| headed(header.as_ref());
     match answer {
         Answer::Get(answer) => get(answer).into(),
         Answer::Put(answer) => put(answer).into(),
@@ -24,31 +23,31 @@ pub fn value(answer: &Answer, hex: bool) -> Json {
         Answer::Txn(answer) => txn(answer).into(),
         Answer::Watch(answer) => watch(answer).into(),
         Answer::Grant(answer) => grant(answer).into(),
-        Answer::Revoke(_, answer) => headed(&answer.header).into(),
+        Answer::Revoke(_, answer) => headed(answer.header).into(),
         Answer::KeepAlive(answer) => keep_alive(answer).into(),
         Answer::TimeToLive(answer, _) => time_to_live(answer).into(),
         Answer::Leases(answer) => leases(answer).into(),
         Answer::MemberAdd(answer, _) => {
             let new = answer.member.as_ref();
-            changed(answer.header.as_ref(), Some(new), &answer.members, hex)
+            changed(answer.header, Some(new), &answer.members, hex)
         }
         Answer::MemberChange(_, answer) | Answer::Members(answer) => {
-            changed(answer.header.as_ref(), None, &answer.members, hex)
+            changed(answer.header, None, &answer.members, hex)
         }
-        Answer::Health(endpoints) => health(endpoints),
-        Answer::Status(endpoints) => status(endpoints),
-        Answer::Hashes(endpoints) => hashes(endpoints),
-        Answer::MoveLeader(_, _, answer) => headed(&answer.header).into(),
+        Answer::Health(endpoints) => Json::array(endpoints, health),
+        Answer::Status(endpoints) => Json::array(endpoints, status).or_null(),
+        Answer::Hashes(endpoints) => Json::array(endpoints, hash).or_null(),
+        Answer::MoveLeader(_, _, answer) => headed(answer.header).into(),
         Answer::Downgrade(_, answer) => {
-            headed(&answer.header).opt("version", answer.version.as_str()).into()
+            headed(answer.header).opt("version", answer.version.as_str()).into()
         }
         Answer::Alarms(answer) => alarms(answer).into(),
-        Answer::Done(_, header) => headed(header).into(),
+        Answer::Done(_, header) => headed(*header).into(),
         Answer::Role(_, answer) => role(answer).into(),
-        Answer::Roles(answer) => headed(&answer.header).opt("roles", texts(&answer.roles)).into(),
-        Answer::User(_, answer) => headed(&answer.header).opt("roles", texts(&answer.roles)).into(),
-        Answer::Users(answer) => headed(&answer.header).opt("users", texts(&answer.users)).into(),
-        Answer::AuthStatus(answer) => headed(&answer.header)
+        Answer::Roles(answer) => headed(answer.header).opt("roles", texts(&answer.roles)).into(),
+        Answer::User(_, answer) => headed(answer.header).opt("roles", texts(&answer.roles)).into(),
+        Answer::Users(answer) => headed(answer.header).opt("users", texts(&answer.users)).into(),
+        Answer::AuthStatus(answer) => headed(answer.header)
             .opt("enabled", answer.enabled)
             .opt("authRevision", answer.auth_revision)
             .into(),
@@ -56,10 +55,10 @@ pub fn value(answer: &Answer, hex: bool) -> Json {
 }
 
 fn texts(texts: &[String]) -> Json {
-    Json::array(texts, |text| text.as_str().into())
+    Json::array(texts, |text| text.clone())
 }
 
-fn header(header: &pb::ResponseHeader) -> Object {
+fn header(header: pb::ResponseHeader) -> Object {
     Object::default()
         .opt("cluster_id", header.cluster_id)
         .opt("member_id", header.member_id)
@@ -68,11 +67,11 @@ fn header(header: &pb::ResponseHeader) -> Object {
 }
 
 /// An object with only the header, as the beginning of an answer.
-fn headed(of: Option<&pb::ResponseHeader>) -> Object {
+fn headed(of: Option<pb::ResponseHeader>) -> Object {
     Object::default().maybe("header", of.map(header))
 }
 
-fn flat(of: Option<&pb::ResponseHeader>) -> Object {
+fn flat(of: Option<pb::ResponseHeader>) -> Object {
     of.map(header).unwrap_or_default()
 }
 
@@ -86,29 +85,25 @@ fn kv(kv: &KeyValue) -> Object {
         .opt("lease", kv.lease)
 }
 
-fn kvs(kvs: &[KeyValue]) -> Json {
-    Json::array(kvs, |pair| kv(pair).into())
-}
-
 fn get(answer: &pb::RangeResponse) -> Object {
-    headed(answer.header.as_ref())
-        .opt("kvs", kvs(&answer.kvs))
+    headed(answer.header)
+        .opt("kvs", Json::array(&answer.kvs, kv))
         .opt("more", answer.more)
         .opt("count", answer.count)
 }
 
 fn put(answer: &pb::PutResponse) -> Object {
-    headed(answer.header.as_ref()).maybe("prev_kv", answer.prev_kv.as_ref().map(kv))
+    headed(answer.header).maybe("prev_kv", answer.prev_kv.as_ref().map(kv))
 }
 
 fn del(answer: &pb::DeleteRangeResponse) -> Object {
-    headed(answer.header.as_ref())
+    headed(answer.header)
         .opt("deleted", answer.deleted)
-        .opt("prev_kvs", kvs(&answer.prev_kvs))
+        .opt("prev_kvs", Json::array(&answer.prev_kvs, kv))
 }
 
 fn txn(answer: &pb::TxnResponse) -> Object {
-    headed(answer.header.as_ref())
+    headed(answer.header)
         .opt("succeeded", answer.succeeded)
         .opt("responses", Json::array(&answer.responses, op))
 }
@@ -131,66 +126,57 @@ fn op(answer: &pb::ResponseOp) -> Json {
 /// One answer of a watch stream. etcdctl does not print it as a protobuf message, so zero fields
 /// appear, too.
 fn watch(answer: &pb::WatchResponse) -> Object {
-    let events = match answer.events.as_slice() {
-        [] => Json::NULL,
-        events => Json::array(events, event),
-    };
     Object::default()
-        .add("Header", answer.header.as_ref().map_or(Json::NULL, |of| header(of).into()))
-        .add("Events", events)
+        .add("Header", answer.header.map_or(Json::NULL, |of| header(of).into()))
+        .add("Events", Json::array(&answer.events, event).or_null())
         .add("CompactRevision", answer.compact_revision)
         .add("Canceled", answer.canceled)
         .add("Created", answer.created)
         .add("CancelReason", answer.cancel_reason.as_str())
 }
 
-fn event(event: &Event) -> Json {
+fn event(event: &Event) -> Object {
     Object::default()
         .opt("type", event.r#type)
         .maybe("kv", event.kv.as_ref().map(kv))
         .maybe("prev_kv", event.prev_kv.as_ref().map(kv))
-        .into()
 }
 
 fn grant(answer: &pb::LeaseGrantResponse) -> Object {
-    flat(answer.header.as_ref())
+    flat(answer.header)
         .add("ID", answer.id)
         .add("TTL", answer.ttl)
         .add("Error", answer.error.as_str())
 }
 
 fn keep_alive(answer: &pb::LeaseKeepAliveResponse) -> Object {
-    flat(answer.header.as_ref()).add("ID", answer.id).add("TTL", answer.ttl)
+    flat(answer.header).add("ID", answer.id).add("TTL", answer.ttl)
 }
 
 fn time_to_live(answer: &pb::LeaseTimeToLiveResponse) -> Object {
-    let keys = match answer.keys.as_slice() {
-        [] => Json::NULL,
-        keys => Json::array(keys, |key| Json::bytes(key)),
-    };
-    flat(answer.header.as_ref())
+    flat(answer.header)
         .add("id", answer.id)
         .add("ttl", answer.ttl)
         .add("granted-ttl", answer.granted_ttl)
-        .add("keys", keys)
+        .add("keys", Json::array(&answer.keys, |key| Json::bytes(key)).or_null())
 }
 
 fn leases(answer: &pb::LeaseLeasesResponse) -> Object {
-    let leases = Json::array(&answer.leases, |lease| Object::default().add("id", lease.id).into());
-    flat(answer.header.as_ref()).add("leases", leases)
+    let leases = Json::array(&answer.leases, |lease| Object::default().add("id", lease.id));
+    flat(answer.header).add("leases", leases)
 }
 
 /// The JSON for a membership change: the new member, if any, then all members. With `hex`, ids are
 /// hexadecimal text instead of numbers.
 fn changed(
-    header: Option<&pb::ResponseHeader>,
+    header: Option<pb::ResponseHeader>,
     new: Option<Option<&pb::Member>>,
     members: &[pb::Member],
     hex: bool,
 ) -> Json {
     let id = |of: &pb::Member| if hex { hex_id(of.id) } else { of.id.into() };
     let new = new.map(|new| new.map_or(Json::NULL, |of| member(of, id(of)).into()));
-    let members = Json::array(members, |of| member(of, id(of)).into());
+    let members = Json::array(members, |of| member(of, id(of)));
     if !hex {
         let object = headed(header);
         let object = new.into_iter().fold(object, |object, new| object.opt("member", new));
@@ -207,7 +193,7 @@ fn hex_id(id: u64) -> Json {
     format!("{id:x}").into()
 }
 
-fn hex_header(header: &pb::ResponseHeader) -> Object {
+fn hex_header(header: pb::ResponseHeader) -> Object {
     Object::default()
         .add("cluster_id", hex_id(header.cluster_id))
         .add("member_id", hex_id(header.member_id))
@@ -224,49 +210,34 @@ fn member(member: &pb::Member, id: Json) -> Object {
         .opt("isLearner", member.is_learner)
 }
 
-fn health(endpoints: &[Health]) -> Json {
-    Json::array(endpoints, |of| {
-        Object::default()
-            .add("endpoint", of.endpoint.as_str())
-            .add("health", of.healthy)
-            .add("took", of.took.as_str())
-            .opt("error", of.error.as_str())
-            .into()
-    })
+fn health(of: &Health) -> Object {
+    Object::default()
+        .add("endpoint", of.endpoint.as_str())
+        .add("health", of.healthy)
+        .add("took", of.took.as_str())
+        .opt("error", of.error.as_str())
 }
 
-/// The status of the endpoints. Without any answer it is null, like an empty list in Go.
-fn status(endpoints: &[Status]) -> Json {
-    if endpoints.is_empty() {
-        return Json::NULL;
-    }
-    Json::array(endpoints, |of| {
-        Object::default()
-            .add("Endpoint", of.endpoint.as_str())
-            .add("Status", one_status(&of.answer))
-            .opt("HoldfastVersion", of.holdfast_version.as_str())
-            .into()
-    })
+fn status(of: &Status) -> Object {
+    Object::default()
+        .add("Endpoint", of.endpoint.as_str())
+        .add("Status", one_status(&of.answer))
+        .opt("HoldfastVersion", of.holdfast_version.as_str())
 }
 
 fn alarms(answer: &pb::AlarmResponse) -> Object {
     let alarm = |alarm: &pb::AlarmMember| {
-        Json::from(Object::default().opt("memberID", alarm.member_id).opt("alarm", alarm.alarm))
+        Object::default().opt("memberID", alarm.member_id).opt("alarm", alarm.alarm)
     };
-    headed(answer.header.as_ref()).opt("alarms", Json::array(&answer.alarms, alarm))
+    headed(answer.header).opt("alarms", Json::array(&answer.alarms, alarm))
 }
 
-fn hashes(endpoints: &[Hash]) -> Json {
-    if endpoints.is_empty() {
-        return Json::NULL;
-    }
-    Json::array(endpoints, |of| {
-        let hash = headed(of.answer.header.as_ref())
-            .opt("hash", of.answer.hash)
-            .opt("compact_revision", of.answer.compact_revision)
-            .opt("hash_revision", of.answer.hash_revision);
-        Object::default().add("Endpoint", of.endpoint.as_str()).add("HashKV", hash).into()
-    })
+fn hash(of: &Hash) -> Object {
+    let hash = headed(of.answer.header)
+        .opt("hash", of.answer.hash)
+        .opt("compact_revision", of.answer.compact_revision)
+        .opt("hash_revision", of.answer.hash_revision);
+    Object::default().add("Endpoint", of.endpoint.as_str()).add("HashKV", hash)
 }
 
 fn role(answer: &pb::AuthRoleGetResponse) -> Object {
@@ -275,9 +246,8 @@ fn role(answer: &pb::AuthRoleGetResponse) -> Object {
             .opt("permType", perm.perm_type)
             .opt("key", Json::bytes(&perm.key))
             .opt("range_end", Json::bytes(&perm.range_end))
-            .into()
     });
-    headed(answer.header.as_ref()).opt("perm", perm)
+    headed(answer.header).opt("perm", perm)
 }
 
 fn one_status(answer: &pb::StatusResponse) -> Object {
@@ -286,7 +256,7 @@ fn one_status(answer: &pb::StatusResponse) -> Object {
             .opt("enabled", info.enabled)
             .opt("targetVersion", info.target_version.as_str())
     });
-    headed(answer.header.as_ref())
+    headed(answer.header)
         .opt("version", answer.version.as_str())
         .opt("dbSize", answer.db_size)
         .opt("leader", answer.leader)

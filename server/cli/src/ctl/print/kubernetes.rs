@@ -20,7 +20,7 @@ pub(crate) struct Decoding {
 impl Decoding {
     /// Reads the flags. Returns `None` without `--decode`.
     pub(crate) fn of(flags: &Flags, printer: Printer) -> Result<Option<Decoding>, Exit> {
-        let refuse = |text| Err(Exit::new(Exit::BAD_ARGS, text));
+        let refuse = |text| Err(Exit::bad_args(text));
         let secrets = match (flags.switch("decode"), flags.switch("show-secrets")) {
             (false, false) => return Ok(None),
             (false, true) => return refuse("`--show-secrets` needs `--decode`"),

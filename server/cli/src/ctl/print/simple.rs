@@ -37,7 +37,7 @@ pub fn text(answer: &Answer, printer: Printer) -> Vec<u8> {
         }
         Answer::MemberAdd(answer, new) => lines.member_add(answer, new),
         Answer::MemberChange(Change { id, what }, answer) => {
-            let cluster = cluster_of(answer.header.as_ref());
+            let cluster = answer.header.unwrap_or_default().cluster_id;
             lines.add(&format!("Member {id:16x} {what} cluster {cluster:16x}"));
         }
         Answer::Members(answer) => lines.rows(super::table::members(answer).1),
@@ -94,10 +94,6 @@ pub fn event_type(event: &Event) -> String {
     use holdfast_net::proto::mvccpb::event::EventType;
     let kind = EventType::try_from(event.r#type);
     kind.map_or_else(|other| other.0.to_string(), |kind| kind.as_str_name().to_owned())
-}
-
-fn cluster_of(header: Option<&pb::ResponseHeader>) -> u64 {
-    header.map_or(0, |header| header.cluster_id)
 }
 
 struct Lines {
@@ -187,7 +183,7 @@ impl Lines {
 
     /// The line about a new member, and the variables for its start, which scripts read.
     fn member_add(&mut self, answer: &pb::MemberAddResponse, new: &NewMember) {
-        let cluster = cluster_of(answer.header.as_ref());
+        let cluster = answer.header.unwrap_or_default().cluster_id;
         let (id, is_learner) =
             answer.member.as_ref().map_or((0, false), |member| (member.id, member.is_learner));
         let how = if is_learner { " as learner " } else { " " };

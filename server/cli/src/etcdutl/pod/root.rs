@@ -32,7 +32,7 @@ pub(crate) async fn enable_auth(client: &Client, password: &str) -> Result<(), F
     let user =
         pb::AuthUserAddRequest { name: root(), password: password.into(), ..Default::default() };
     match client.ask(&method::USER_ADD, &user).await {
-        Err(failure) if is(&failure, Rejection::UserAlreadyExists) => {
+        Err(failure) if failure.is(Rejection::UserAlreadyExists) => {
             let pb::AuthUserAddRequest { name, password, hashed_password, .. } = user;
             let change = pb::AuthUserChangePasswordRequest { name, password, hashed_password };
             client.ask(&method::USER_CHANGE_PASSWORD, &change).await?;
@@ -41,7 +41,7 @@ pub(crate) async fn enable_auth(client: &Client, password: &str) -> Result<(), F
     }
     if let Err(failure) =
         client.ask(&method::ROLE_ADD, &pb::AuthRoleAddRequest { name: root() }).await
-        && !is(&failure, Rejection::RoleAlreadyExists)
+        && !failure.is(Rejection::RoleAlreadyExists)
     {
         return Err(failure);
     }
@@ -50,9 +50,4 @@ pub(crate) async fn enable_auth(client: &Client, password: &str) -> Result<(), F
     client.ask(&method::AUTH_ENABLE, &pb::AuthEnableRequest {}).await?;
     complain("enabled authentication\n");
     Ok(())
-}
-
-/// Whether a member has refused a call for this reason.
-pub(super) fn is(failure: &Failure, why: Rejection) -> bool {
-    failure.status.message() == why.to_string()
 }

@@ -30,7 +30,7 @@ use super::root;
 use crate::ctl::client::Client;
 use crate::ctl::command_line::{self, Parsed};
 use crate::ctl::flags::{Flags, invalid};
-use crate::ctl::{Session, complain};
+use crate::ctl::{Session, block_on, complain};
 use crate::etcdutl::Failure;
 use crate::etcdutl::line::{Line, with_usage};
 
@@ -77,12 +77,7 @@ pub(crate) fn run(line: &Line) -> Result<String, Failure> {
     let peer_urls = flags.list("peer-urls").to_vec();
     let goal = Goal { peer_urls, only, before_restart: flags.switch("before-restart") };
     super::end_at_sigterm()?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|cause| format!("starting the event loop: {cause}"))?;
-    let result = runtime.block_on(scale(flags, goal));
-    // Does not wait for the system's resolver, which may still be looking up a name.
-    runtime.shutdown_background();
-    Ok(result?)
+    Ok(block_on(scale(flags, goal)).map_err(|exit| exit.sentence().to_owned())??)
 }
 
 async fn scale(flags: &Flags, mut goal: Goal) -> Result<String, String> {
@@ -133,7 +128,7 @@ impl Run<'_> {
                 Ok(Progress::Done(count)) => return Ok(format!("members: {count}\n")),
                 Ok(Progress::Refused(why)) => return Err(why),
                 Ok(Progress::Continues(state)) => state,
-                Err(failure) if root::is(&failure, Rejection::AuthFailed) => {
+                Err(failure) if failure.is(Rejection::AuthFailed) => {
                     return Err(format!("{}: check ETCDCTL_PASSWORD", Rejection::AuthFailed));
                 }
                 Err(failure) => {

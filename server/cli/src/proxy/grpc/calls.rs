@@ -146,9 +146,7 @@ impl Proxy {
     }
 
     fn take(&self, stream: StreamId, message: Bytes) {
-        let calls = self.calls.borrow();
-        let sender = calls.get(&stream).and_then(|open| open.messages.clone());
-        drop(calls);
+        let sender = self.calls.borrow().get(&stream).and_then(|open| open.messages.clone());
         if sender.is_some_and(|sender| sender.try_send(message).is_err()) {
             let text = format!("more than {INBOX_MAX} requests of this call wait");
             self.end(stream, Err(Status::resource_exhausted(text)));

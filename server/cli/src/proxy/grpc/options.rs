@@ -22,22 +22,14 @@ use holdfast_tls::{Credentials, KeyFiles, Side, TlsOptions};
 use super::confinement::Confinement;
 use super::upstream;
 use crate::ctl::client::Client;
-use crate::ctl::flags::{Flag, Flags, Kind};
+use crate::ctl::flags::{Flag, Flags};
 use crate::ctl::from_flags;
 use crate::ctl::settings::bytes;
-
-const fn list(name: &'static str, default: &'static str, help: &'static str) -> Flag {
-    Flag { name, short: None, kind: Kind::List, default, help }
-}
-
-const fn number(name: &'static str, default: &'static str, help: &'static str) -> Flag {
-    Flag { name, short: None, kind: Kind::Number, default, help }
-}
 
 /// The flags of `etcd grpc-proxy start`.
 pub(crate) const FLAGS: &[Flag] = &[
     Flag::text("listen-addr", "127.0.0.1:23790", "Address to listen on."),
-    list("endpoints", "127.0.0.1:2379", "Members to connect to, comma-separated."),
+    Flag::list("endpoints", "127.0.0.1:2379", "Members to connect to, comma-separated."),
     Flag::text("discovery-srv", "", "Domain whose SRV records name the members."),
     Flag::text("discovery-srv-name", "", "Suffix of the service's name in these records."),
     Flag::switch("insecure-discovery", "Use records of members without TLS, too."),
@@ -53,9 +45,9 @@ pub(crate) const FLAGS: &[Flag] = &[
         "Address that clients are told when they ask for the members; empty tells them the members.",
     ),
     Flag::text("resolver-prefix", "", "Prefix below which proxies register; all of them are told."),
-    number("resolver-ttl", "0", "Seconds that a registration outlives its proxy."),
+    Flag::number("resolver-ttl", "Seconds that a registration outlives its proxy.").by_default("0"),
     Flag::text("namespace", "", "Prefix of all keys, which clients do not see."),
-    list(
+    Flag::list(
         "namespace-allow",
         "",
         "Calls that may reach beyond --namespace: compaction, leases, maintenance, members, \
@@ -65,9 +57,12 @@ pub(crate) const FLAGS: &[Flag] = &[
         "cache-permissions",
         "Serve cached reads without asking a member, up to a second after a permission has ended.",
     ),
-    number("max-send-bytes", "1572864", "Largest request that is sent to a member."),
-    number("max-recv-bytes", "2147483647", "Largest answer that is taken from a member."),
-    number("max-concurrent-streams", "4294967295", "Most open calls of a client's connection."),
+    Flag::number("max-send-bytes", "Largest request that is sent to a member.")
+        .by_default("1572864"),
+    Flag::number("max-recv-bytes", "Largest answer that is taken from a member.")
+        .by_default("2147483647"),
+    Flag::number("max-concurrent-streams", "Most open calls of a client's connection.")
+        .by_default("4294967295"),
     Flag::span(
         "dial-keepalive-time",
         "0s",
@@ -91,9 +86,13 @@ pub(crate) const FLAGS: &[Flag] = &[
     ),
     Flag::text("client-crl-file", "", "Revoked certificates of clients."),
     Flag::switch("auto-tls", "Make a certificate for clients if there is no --cert-file."),
-    number("self-signed-cert-validity", "1", "Years that it is valid."),
+    Flag::number("self-signed-cert-validity", "Years that it is valid.").by_default("1"),
     Flag::text("data-dir", "default.proxy", "Where it is kept."),
-    list("listen-cipher-suites", "", "Cipher suites for clients with TLS 1.2, by Go's names."),
+    Flag::list(
+        "listen-cipher-suites",
+        "",
+        "Cipher suites for clients with TLS 1.2, by Go's names.",
+    ),
     Flag::text("tls-min-version", "TLS1.2", "TLS1.2 or TLS1.3, for clients."),
     Flag::text("tls-max-version", "", "TLS1.2 or TLS1.3, for clients; empty for the newest."),
     Flag::switch(

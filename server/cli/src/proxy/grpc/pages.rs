@@ -22,6 +22,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_http::access::{Access, Transport};
 use holdfast_http::body::Body;
+use holdfast_http::reply::{PLAIN, typed};
 use holdfast_http_api::http::http2::{self, RequestBody};
 use holdfast_http_api::http::io::HyperConnection;
 use holdfast_http_api::http::{HEAD_BYTES_MAX, HangUp, PROFILES, profile};
@@ -32,7 +33,7 @@ use holdfast_net::grpc::http_requests::HttpRequest;
 use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_net::runtime::socket::Socket;
 use holdfast_net::tls::MaybeTls;
-use http::{HeaderValue, Request, Response, StatusCode, header};
+use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -55,8 +56,6 @@ const CHECK: Duration = Duration::from_secs(1);
 
 /// The timeout for fetching a member's metrics.
 const FETCH: Duration = Duration::from_secs(10);
-
-const TEXT: &str = "text/plain; charset=utf-8";
 
 pub(super) struct Pages {
     pub proxy: Rc<Proxy>,
@@ -118,26 +117,19 @@ async fn handle(
 async fn answer<B>(proxy: &Proxy, request: &Request<B>) -> Response<Body> {
     let path = request.uri().path();
     if !["/health", "/proxy/health", "/metrics", "/proxy/metrics"].contains(&path) {
-        return respond(StatusCode::NOT_FOUND, TEXT, "404 page not found\n");
+        return typed(StatusCode::NOT_FOUND, PLAIN, "404 page not found\n".into());
     }
     if request.method() != http::Method::GET {
-        return respond(StatusCode::METHOD_NOT_ALLOWED, TEXT, "Method Not Allowed\n");
+        return typed(StatusCode::METHOD_NOT_ALLOWED, PLAIN, "Method Not Allowed\n".into());
     }
     match path {
         "/metrics" => match fetch(proxy).await {
-            Ok(page) => respond(StatusCode::OK, "text/plain; version=0.0.4", page),
-            Err(why) => respond(StatusCode::INTERNAL_SERVER_ERROR, TEXT, format!("{why}\n")),
+            Ok(page) => typed(StatusCode::OK, "text/plain; version=0.0.4", page),
+            Err(why) => typed(StatusCode::INTERNAL_SERVER_ERROR, PLAIN, format!("{why}\n")),
         },
-        "/proxy/metrics" => respond(StatusCode::OK, "text/plain; version=0.0.4", metrics(proxy)),
+        "/proxy/metrics" => typed(StatusCode::OK, "text/plain; version=0.0.4", metrics(proxy)),
         _ => health(proxy).await,
     }
-}
-
-fn respond(status: StatusCode, kind: &'static str, body: impl Into<Bytes>) -> Response<Body> {
-    let mut response = Response::new(Body::whole(body.into()));
-    *response.status_mut() = status;
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
-    response
 }
 
 async fn health(proxy: &Proxy) -> Response<Body> {
@@ -155,7 +147,7 @@ async fn health(proxy: &Proxy) -> Response<Body> {
     let reason = failure.map(|why| format!("GET ERROR:{why}")).unwrap_or_default();
     let health = if status == StatusCode::OK { "true" } else { "false" };
     let body = json!({ "health": health, "reason": reason }).to_string();
-    respond(status, "application/json", body)
+    typed(status, "application/json", body)
 }
 
 /// The metrics of the first member that returns them.

@@ -54,9 +54,9 @@ impl Space {
         }
         match method {
             Method::Range | Method::RangeStream => edit(&message, |ask| self.range(ask)),
-            Method::Put => edit(&message, |ask| self.put(ask)),
+            Method::Put => edit(&message, |ask: &mut pb::PutRequest| self.add(&mut ask.key)),
             Method::DeleteRange => edit(&message, |ask| self.delete(ask)),
-            Method::Txn => edit(&message, |ask| self.txn(ask)),
+            Method::Txn => amend(&message, |ask| self.txn(ask)),
             Method::Lock => edit(&message, |ask: &mut lock::LockRequest| self.add(&mut ask.name)),
             Method::Unlock => {
                 edit(&message, |ask: &mut lock::UnlockRequest| self.add(&mut ask.key))
@@ -83,39 +83,32 @@ impl Space {
             return Ok(message);
         }
         match method {
-            Method::Range => edit(&message, |answer| self.found(answer)),
-            Method::RangeStream => edit(&message, |answer: &mut pb::RangeStreamResponse| {
-                answer.range_response.as_mut().map_or(Ok(()), |found| self.found(found))
+            Method::Range => {
+                amend(&message, |it: &mut pb::RangeResponse| self.strip_pairs(&mut it.kvs))
+            }
+            Method::RangeStream => amend(&message, |it: &mut pb::RangeStreamResponse| {
+                self.strip_pairs(it.range_response.iter_mut().flat_map(|found| &mut found.kvs));
             }),
             Method::Put => {
-                edit(&message, |answer: &mut pb::PutResponse| self.strip_pairs(&mut answer.prev_kv))
+                amend(&message, |it: &mut pb::PutResponse| self.strip_pairs(&mut it.prev_kv))
             }
-            Method::DeleteRange => edit(&message, |answer: &mut pb::DeleteRangeResponse| {
-                self.strip_pairs(&mut answer.prev_kvs)
+            Method::DeleteRange => amend(&message, |it: &mut pb::DeleteRangeResponse| {
+                self.strip_pairs(&mut it.prev_kvs);
             }),
-            Method::Txn => edit(&message, |answer| self.done(answer)),
-            Method::LeaseTimeToLive => {
-                edit(&message, |answer: &mut pb::LeaseTimeToLiveResponse| {
-                    answer.keys.retain(|key| self.contains(key));
-                    answer.keys.iter_mut().for_each(|key| self.strip(key));
-                    Ok(())
-                })
-            }
-            Method::Lock => edit(&message, |answer: &mut lock::LockResponse| {
-                self.strip(&mut answer.key);
-                Ok(())
+            Method::Txn => amend(&message, |it| self.done(it)),
+            Method::LeaseTimeToLive => amend(&message, |it: &mut pb::LeaseTimeToLiveResponse| {
+                it.keys.retain(|key| self.contains(key));
+                it.keys.iter_mut().for_each(|key| self.strip(key));
             }),
-            Method::Campaign => edit(&message, |answer: &mut election::CampaignResponse| {
-                if let Some(leader) = &mut answer.leader {
+            Method::Lock => amend(&message, |it: &mut lock::LockResponse| self.strip(&mut it.key)),
+            Method::Campaign => amend(&message, |it: &mut election::CampaignResponse| {
+                if let Some(leader) = &mut it.leader {
                     self.strip(&mut leader.name);
                     self.strip(&mut leader.key);
                 }
-                Ok(())
             }),
             Method::Leader | Method::Observe => {
-                edit(&message, |answer: &mut election::LeaderResponse| {
-                    self.strip_pairs(&mut answer.kv)
-                })
+                amend(&message, |it: &mut election::LeaderResponse| self.strip_pairs(&mut it.kv))
             }
             _ => Ok(message),
         }
@@ -141,9 +134,7 @@ impl Space {
     }
 
     fn add(&self, key: &mut Bytes) -> Result<(), Status> {
-        if key.is_empty() {
-            return Err(Status::invalid_argument("etcdserver: key is not provided"));
-        }
+        has_key(key)?;
         *key = self.key(key).into();
         Ok(())
     }
@@ -160,12 +151,8 @@ impl Space {
         }
     }
 
-    fn strip_pairs<'a>(
-        &self,
-        pairs: impl IntoIterator<Item = &'a mut KeyValue>,
-    ) -> Result<(), Status> {
+    fn strip_pairs<'a>(&self, pairs: impl IntoIterator<Item = &'a mut KeyValue>) {
         pairs.into_iter().for_each(|pair| self.strip(&mut pair.key));
-        Ok(())
     }
 
     fn interval(&self, key: &mut Bytes, end: &mut Bytes) {
@@ -183,10 +170,6 @@ impl Space {
         Ok(())
     }
 
-    fn put(&self, ask: &mut pb::PutRequest) -> Result<(), Status> {
-        self.add(&mut ask.key)
-    }
-
     fn delete(&self, ask: &mut pb::DeleteRangeRequest) -> Result<(), Status> {
         has_key(&ask.key)?;
         self.interval(&mut ask.key, &mut ask.range_end);
@@ -194,7 +177,7 @@ impl Space {
     }
 
     /// Adds the prefix to a transaction's keys. As in etcd, an empty key becomes the prefix itself.
-    fn txn(&self, ask: &mut pb::TxnRequest) -> Result<(), Status> {
+    fn txn(&self, ask: &mut pb::TxnRequest) {
         for compare in &mut ask.compare {
             self.interval(&mut compare.key, &mut compare.range_end);
         }
@@ -205,30 +188,22 @@ impl Space {
                 Some(Request::RequestDeleteRange(ask)) => {
                     self.interval(&mut ask.key, &mut ask.range_end);
                 }
-                Some(Request::RequestTxn(ask)) => self.txn(ask)?,
+                Some(Request::RequestTxn(ask)) => self.txn(ask),
                 None => {}
             }
         }
-        Ok(())
     }
 
-    fn found(&self, answer: &mut pb::RangeResponse) -> Result<(), Status> {
-        self.strip_pairs(&mut answer.kvs)
-    }
-
-    fn done(&self, answer: &mut pb::TxnResponse) -> Result<(), Status> {
+    fn done(&self, answer: &mut pb::TxnResponse) {
         for op in &mut answer.responses {
             match &mut op.response {
-                Some(Response::ResponseRange(answer)) => self.found(answer)?,
-                Some(Response::ResponsePut(answer)) => self.strip_pairs(&mut answer.prev_kv)?,
-                Some(Response::ResponseDeleteRange(answer)) => {
-                    self.strip_pairs(&mut answer.prev_kvs)?;
-                }
-                Some(Response::ResponseTxn(answer)) => self.done(answer)?,
+                Some(Response::ResponseRange(it)) => self.strip_pairs(&mut it.kvs),
+                Some(Response::ResponsePut(it)) => self.strip_pairs(&mut it.prev_kv),
+                Some(Response::ResponseDeleteRange(it)) => self.strip_pairs(&mut it.prev_kvs),
+                Some(Response::ResponseTxn(it)) => self.done(it),
                 None => {}
             }
         }
-        Ok(())
     }
 }
 
@@ -246,6 +221,14 @@ fn edit<M: Name + Default>(
     let mut decoded = read(message)?;
     change(&mut decoded)?;
     Ok(decoded.encode_to_vec().into())
+}
+
+/// Like [`edit`], for a change that cannot fail.
+fn amend<M: Name + Default>(message: &Bytes, change: impl FnOnce(&mut M)) -> Result<Bytes, Status> {
+    edit(message, |decoded| {
+        change(decoded);
+        Ok(())
+    })
 }
 
 #[cfg(test)]

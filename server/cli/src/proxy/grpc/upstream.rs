@@ -68,6 +68,7 @@ pub(super) struct Options {
     pub receive_max: usize,
 }
 
+#[derive(Default)]
 struct Line {
     link: RefCell<Option<Link>>,
     /// Whether the member has missed a time limit, and has not answered since (law 3).
@@ -117,37 +118,23 @@ impl Upstream {
     /// # Errors
     /// See [`Upstream::new`]. The endpoints then stay as they were.
     pub(super) fn set(&self, urls: &[String]) -> Result<(), String> {
-        let mut lines = BTreeMap::new();
-        let known = self.lines.borrow();
-        for url in urls {
-            let line = match known.get(url) {
-                Some(line) => line.clone(),
-                None => self.connect(url)?,
-            };
-            lines.insert(url.clone(), line);
-        }
-        drop(known);
-        *self.lines.borrow_mut() = lines;
+        let line = |url: &String| {
+            let known = self.lines.borrow().get(url).cloned();
+            known.map_or_else(|| self.connect(url), Ok).map(|line| (url.clone(), line))
+        };
+        self.lines.replace(urls.iter().map(line).collect::<Result<_, _>>()?);
         Ok(())
     }
 
     fn connect(&self, url: &str) -> Result<Rc<Line>, String> {
         let route = self.options.secure.route(url).map_err(|exit| exit.sentence().to_owned())?;
-        let scheme = if route.tls.is_some() { "https" } else { "http" };
-        let endpoint = Endpoint::from_shared(format!("{scheme}://{}", route.authority()));
-        let endpoint = endpoint.map_err(|error| format!("{url}: {error}"))?;
+        let endpoint =
+            route.endpoint(self.options.keepalive).map_err(|error| format!("{url}: {error}"))?;
         let mut endpoint = endpoint.initial_connection_window_size(WINDOW);
-        if let Some((interval, patience)) = self.options.keepalive {
-            endpoint = endpoint
-                .http2_keep_alive_interval(interval)
-                .keep_alive_timeout(patience)
-                .keep_alive_while_idle(self.options.keepalive_idle);
+        if self.options.keepalive.is_some() {
+            endpoint = endpoint.keep_alive_while_idle(self.options.keepalive_idle);
         }
-        let line = Rc::new(Line {
-            link: RefCell::default(),
-            is_silent: Cell::default(),
-            task: Cell::default(),
-        });
+        let line = Rc::new(Line::default());
         let keeper = Keeper {
             line: Rc::downgrade(&line),
             route,
@@ -332,14 +319,11 @@ mod tests {
     use tokio::task::LocalSet;
 
     use super::*;
-    use crate::ctl::flags::{Flag, Flags, Kind};
 
     #[tokio::test]
     async fn members_may_listen_on_unix_sockets() {
-        let (name, kind) = ("insecure-transport", Kind::Switch);
-        let plain = Flag { name, short: None, kind, default: "true", help: "" };
         let options = Options {
-            secure: Secure::of(&Flags::new(vec![plain]), ""),
+            secure: Secure::new(Default::default()),
             keepalive: None,
             keepalive_idle: false,
             send_max: 1,

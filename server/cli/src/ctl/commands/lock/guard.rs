@@ -165,7 +165,7 @@ impl Watch {
             Ok(family) => family,
             Err(text) => {
                 _ = self.socket.write_u8(is_late.into()).await;
-                return Err(Exit::new(Exit::ERROR, text));
+                return Err(Exit::error(text));
             }
         };
         // This fails only for the leader of a process group.
@@ -175,7 +175,7 @@ impl Watch {
         if status.is_none_or(|status| status.code().is_none()) {
             family.end(self.grace.saturating_sub(now().saturating_sub(self.deadline)));
         }
-        let status = family.wait().map_err(|cause| Exit::new(Exit::ERROR, cause))?;
+        let status = family.wait().map_err(Exit::error)?;
         let failure = |how| Err(Exit::new(status.code().unwrap_or(Exit::KILLED), how));
         exec::failure(status).map_or(Ok(()), failure)
     }

@@ -59,7 +59,7 @@ impl MemberOperand {
         }
         // This read is linearizable, because in a stale list a name can belong to another member.
         let members = list(true).await?;
-        match find(&members, &self.word).map_err(|why| Exit::new(Exit::BAD_ARGS, why))? {
+        match find(&members, &self.word).map_err(Exit::bad_args)? {
             Some(member) => Ok(member.id),
             None => {
                 complain(&format!("{}\n", unknown(&members, &self.word)));

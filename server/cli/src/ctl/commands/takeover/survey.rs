@@ -22,7 +22,7 @@ use holdfast_net::proto::stub::Rpc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::{PAUSE, refused};
+use super::PAUSE;
 use crate::ctl::client::Client;
 use crate::ctl::commands::member::operand;
 use crate::ctl::settings::Settings;
@@ -110,7 +110,7 @@ impl Cluster {
             answers.extend(statuses(&client, behind).await);
         }
         if answers.values().flatten().any(|status| status.needs_root) {
-            return Err(refused(Rejection::PermissionDenied.text()));
+            return Err(Exit::error(Rejection::PermissionDenied.text()));
         }
         let has_switched =
             answers.values().flatten().flat_map(|it| &it.report).any(|it| !it.is_mixed);
@@ -205,11 +205,11 @@ impl Cluster {
     }
 
     pub(super) fn endpoints(&self) -> Vec<String> {
-        self.members
-            .iter()
-            .filter(|it| !it.is_learner)
-            .flat_map(|it| it.client_ur_ls.clone())
-            .collect()
+        self.client_urls(|it| !it.is_learner)
+    }
+
+    fn client_urls(&self, is_meant: impl Fn(&&pb::Member) -> bool) -> Vec<String> {
+        self.members.iter().filter(is_meant).flat_map(|it| it.client_ur_ls.clone()).collect()
     }
 
     /// A client that uses all voters as endpoints, because a step may remove the only endpoint that
@@ -219,14 +219,7 @@ impl Cluster {
     }
 
     pub(crate) fn client_of(&self, client: &Client, id: MemberId) -> Result<Client, Exit> {
-        client_at(
-            client,
-            self.members
-                .iter()
-                .filter(|it| it.id == id.0)
-                .flat_map(|it| it.client_ur_ls.clone())
-                .collect(),
-        )
+        client_at(client, self.client_urls(|it| it.id == id.0))
     }
 
     /// Checks that all members have the same hash of their keys. They are compared with each other,
@@ -246,13 +239,13 @@ impl Cluster {
             })
         })?;
         if hashes.iter().any(|one| one.compact_revision != hashes[0].compact_revision) {
-            return Err(refused(
+            return Err(Exit::error(
                 "a compaction came between the members' hashes: write a key, and run the command again",
             ));
         }
         match hashes.iter().all(|one| one.hash == hashes[0].hash) {
             true => Ok(()),
-            false => Err(refused(format!(
+            false => Err(Exit::error(format!(
                 "the members differ at revision {revision}: see `endpoint hashkv --cluster`"
             ))),
         }
@@ -265,19 +258,14 @@ fn client_at(client: &Client, endpoints: Vec<String>) -> Result<Client, Exit> {
 
 /// Lists the members. Tries each endpoint, because a learner or a removed member cannot answer.
 async fn list(client: &Client) -> Result<Vec<pb::Member>, Exit> {
+    let request = pb::MemberListRequest { linearizable: true };
     let mut others = 1..client.settings.endpoints.len();
     loop {
-        match client
-            .restarted()
-            .ask(&pb::MEMBER_LIST, &pb::MemberListRequest { linearizable: true })
-            .await
-        {
+        match client.restarted().ask(&pb::MEMBER_LIST, &request).await {
             Ok(list) => return Ok(list.members),
             Err(_) if others.next().is_some() => client.move_on(),
-            Err(failure)
-                if failure.status.message() == Rejection::NotSupportedForLearner.text() =>
-            {
-                return Err(refused(
+            Err(failure) if failure.is(Rejection::NotSupportedForLearner) => {
+                return Err(Exit::error(
                     "a learner does not list the members: name a voter in --endpoints",
                 ));
             }
@@ -383,6 +371,10 @@ mod tests {
     use super::super::words;
     use super::*;
 
+    fn equal() -> Report {
+        Report { is_mixed: true, equal_hashes: 1, equal_tables: 1, ..Report::default() }
+    }
+
     /// etcd lists four voters. The last one runs Holdfast.
     fn cluster(report: Report) -> Cluster {
         let seen = |id| Seen {
@@ -407,12 +399,7 @@ mod tests {
 
     #[test]
     fn a_learner_that_etcd_lists_as_a_voter_can_only_be_removed() {
-        let mut cluster = cluster(Report {
-            is_mixed: true,
-            equal_hashes: 1,
-            equal_tables: 1,
-            ..Report::default()
-        });
+        let mut cluster = cluster(equal());
         cluster.survey.members[3].is_learner = true;
         assert!(
             cluster.step(Program::Holdfast, None).is_err_and(|why| why.contains("member update"))
@@ -422,12 +409,10 @@ mod tests {
 
     #[test]
     fn a_member_near_its_quota_blocks_only_the_removal_of_the_last_etcd() {
-        let report =
-            Report { is_mixed: true, equal_hashes: 1, equal_tables: 1, ..Report::default() };
-        let mut cluster = Cluster { near_quota: Some(MemberId(4)), ..cluster(report.clone()) };
+        let mut cluster = Cluster { near_quota: Some(MemberId(4)), ..cluster(equal()) };
         assert_eq!(cluster.step(Program::Holdfast, None), Ok(Step::Remove(MemberId(3))));
         for member in &mut cluster.survey.members[..2] {
-            member.condition = Condition::Holdfast(report.clone());
+            member.condition = Condition::Holdfast(equal());
         }
         assert!(cluster.step(Program::Holdfast, None).is_err_and(|why| why.contains("quota")));
     }

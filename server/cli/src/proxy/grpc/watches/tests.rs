@@ -20,19 +20,15 @@ struct Heard {
     has_ended: bool,
 }
 
-/// A watch of the proxy, as the member sees it.
-struct Open {
-    /// The next revision that the member will read; 0 before it has created the watch.
-    at: i64,
-}
-
 struct World {
     rng: Rng,
     watches: Watches,
     /// The revisions that have an event of the range.
     events: Vec<i64>,
     revision: i64,
-    open: BTreeMap<SourceId, Open>,
+    /// The proxy's watches, as the member sees them: the next revision that it will read, or 0 before
+    /// it has created the watch.
+    open: BTreeMap<SourceId, i64>,
     heard: BTreeMap<(StreamId, i64), Heard>,
     /// The progress that each client was last told for all its watches.
     progress: BTreeMap<StreamId, i64>,
@@ -51,10 +47,6 @@ impl World {
             progress: BTreeMap::new(),
             full: Vec::new(),
         }
-    }
-
-    fn header(&self, revision: i64) -> Option<pb::ResponseHeader> {
-        Some(pb::ResponseHeader { revision, ..Default::default() })
     }
 
     fn act(&mut self) {
@@ -78,10 +70,7 @@ impl World {
             12 => self.drain(),
             13 => self.watches.ask_progress(stream),
             // A client has read a key, which shows the newest revision.
-            14 => {
-                let header = self.header(self.revision).expect("there is one");
-                self.watches.note(&header);
-            }
+            14 => self.watches.note(&header(self.revision)),
             15 => self.lose_connection(),
             _ => self.read(),
         }
@@ -106,7 +95,7 @@ impl World {
         let request =
             pb::WatchCreateRequest { start_revision, progress_notify, ..Default::default() };
         // The answer to the permission check shows the newest revision.
-        self.watches.note(&self.header(self.revision).expect("there is one"));
+        self.watches.note(&header(self.revision));
         self.watches.create(stream, None, request);
         let id = self.ids(stream).into_iter().find(|id| !known.contains(id));
         let id = id.expect("it has an id");
@@ -126,7 +115,7 @@ impl World {
 
     fn lose_connection(&mut self) {
         let Some(id) = self.any_source() else { return };
-        self.open.insert(id, Open { at: 0 });
+        self.open.insert(id, 0);
     }
 
     fn any_source(&mut self) -> Option<SourceId> {
@@ -141,9 +130,8 @@ impl World {
     }
 
     fn read_from(&mut self, id: SourceId) {
-        let at = self.open[&id].at;
-        let mut answer =
-            pb::WatchResponse { header: self.header(self.revision), ..Default::default() };
+        let at = self.open[&id];
+        let mut answer = self::at(self.revision);
         let next = if at == 0 {
             let (_, request) = self.watches.restart(id).expect("it is open");
             answer.created = true;
@@ -160,7 +148,7 @@ impl World {
                 None => self.revision + 1,
             }
         };
-        self.open.insert(id, Open { at: next });
+        self.open.insert(id, next);
         self.watches.hear(id, answer);
         self.follow();
     }
@@ -168,7 +156,7 @@ impl World {
     fn follow(&mut self) {
         while let Some(step) = self.watches.step() {
             match step {
-                Step::Open(id) => assert!(self.open.insert(id, Open { at: 0 }).is_none()),
+                Step::Open(id) => assert!(self.open.insert(id, 0).is_none()),
                 Step::Close(id) => assert!(self.open.remove(&id).is_some()),
                 Step::AskProgress(_) => {}
                 Step::LogOut(stream) => panic!("{stream:?} has no token"),
@@ -270,7 +258,7 @@ fn a_refused_source_ends_all_its_watches() {
 
 fn knowing(revision: i64) -> Watches {
     let mut watches = Watches::default();
-    watches.note(&at(revision).header.expect("there is one"));
+    watches.note(&header(revision));
     watches
 }
 
@@ -280,8 +268,11 @@ fn from(start_revision: i64) -> pb::WatchCreateRequest {
 
 /// The empty answer of a member that is at `revision`.
 fn at(revision: i64) -> pb::WatchResponse {
-    let header = Some(pb::ResponseHeader { revision, ..Default::default() });
-    pb::WatchResponse { header, ..Default::default() }
+    pb::WatchResponse { header: Some(header(revision)), ..Default::default() }
+}
+
+fn header(revision: i64) -> pb::ResponseHeader {
+    pb::ResponseHeader { revision, ..Default::default() }
 }
 
 /// Takes all steps. Returns the sources that were opened, and the messages to clients.
@@ -326,7 +317,7 @@ fn a_compaction_ends_only_watches_that_miss_something() {
     let source = steps(&mut watches).0[0];
     watches.hear(source, pb::WatchResponse { created: true, ..at(10) });
     watches.hear(source, at(10));
-    watches.note(&at(500).header.expect("there is one"));
+    watches.note(&header(500));
     watches.create(StreamId(2), None, from(0));
     assert!(steps(&mut watches).0.is_empty(), "it is shared");
     // The connection breaks. Meanwhile, revisions after 10 were compacted.
@@ -370,7 +361,7 @@ fn a_progress_request_is_repeated_until_a_member_has_caught_up() {
     watches.create(StreamId(1), None, from(0));
     let source = steps(&mut watches).0[0];
     watches.hear(source, pb::WatchResponse { created: true, ..at(10) });
-    watches.note(&at(20).header.expect("there is one"));
+    watches.note(&header(20));
     watches.ask_progress(StreamId(1));
     steps(&mut watches);
     watches.hear(source, at(15));
@@ -402,7 +393,7 @@ fn a_new_watch_gets_the_events_of_a_cluster_that_was_restored() {
     let before = steps(&mut watches).0[0];
     watches.restart(before);
     watches.hear(before, pb::WatchResponse { created: true, ..at(20) });
-    watches.note_linearizable(&at(20).header.expect("there is one"), 100);
+    watches.note_linearizable(&header(20), 100);
     watches.create(StreamId(2), None, from(0));
     let (opened, sent) = steps(&mut watches);
     assert_eq!(sent, [(2, pb::WatchResponse { created: true, ..at(20) })]);
