@@ -57,7 +57,6 @@
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
@@ -96,7 +95,7 @@ mod work;
 use holdfast_member::telemetry::delays::Delays;
 use holdfast_member::telemetry::prefix_usage;
 pub use holdfast_member::telemetry::prefix_usage::PrefixUsage;
-use holdfast_member::telemetry::series::{Counter, Exposition, Gauge, Histogram};
+use holdfast_member::telemetry::series::{Counter, Exposition, Gauge};
 
 use ages::Ages;
 use attention::Attention;
@@ -170,6 +169,7 @@ pub enum Check {
 }
 
 /// All metrics of a member. They are plain cells, so only one thread can use them.
+#[derive(Default)]
 pub struct Metrics {
     member: MemberId,
     sources: OnceCell<Sources>,
@@ -177,7 +177,7 @@ pub struct Metrics {
     extensive: bool,
     /// `--metrics-key-names`
     pub has_key_names: bool,
-    heartbeat: Duration,
+    heartbeat: Option<Duration>,
     gates: Option<FeatureGates>,
     work: Work,
     pub(crate) phases: Phases,
@@ -207,7 +207,6 @@ pub struct Metrics {
     lease_renewed: Counter,
     store: Cell<StoreFacts>,
     alarms: RefCell<Vec<Alarm>>,
-    wal_fsync: Histogram,
     wal_bytes: Gauge,
     health: [Counter; 2],
     checks: RefCell<BTreeMap<Check, CheckCounts>>,
@@ -226,48 +225,7 @@ struct CheckCounts {
 
 impl Metrics {
     pub fn new(member: MemberId) -> Metrics {
-        Metrics {
-            member,
-            sources: OnceCell::new(),
-            extensive: false,
-            has_key_names: false,
-            heartbeat: Duration::MAX / 2,
-            gates: None,
-            work: Work::default(),
-            phases: Phases::default(),
-            leadership: Leadership::default(),
-            damage: Damage::default(),
-            replacements: Replacements::default(),
-            ages: Ages::default(),
-            now: Cell::default(),
-            edges: Cell::default(),
-            prefix_usage: RefCell::default(),
-            delays: RefCell::default(),
-            parts: RefCell::default(),
-            scrapes: Counter::default(),
-            cluster_version: RefCell::default(),
-            leader: Cell::default(),
-            has_leader: Gauge::default(),
-            is_leader: Gauge::default(),
-            is_learner: Gauge::default(),
-            leader_changes: Counter::default(),
-            committed: Gauge::default(),
-            applied: Gauge::default(),
-            pending: Gauge::default(),
-            failed: Counter::default(),
-            lease_expired: Counter::default(),
-            lease_renewed: Counter::default(),
-            store: Cell::default(),
-            alarms: RefCell::default(),
-            wal_fsync: Histogram::exponential(0.001, 2.0, 14),
-            wal_bytes: Gauge::default(),
-            health: Default::default(),
-            checks: RefCell::default(),
-            tls: Vec::new(),
-            memory: None,
-            attention: Attention::default(),
-            disk: None,
-        }
+        Metrics { member, ..Metrics::default() }
     }
 
     /// Adds the TLS counters, by the name of the endpoint.
@@ -293,7 +251,7 @@ impl Metrics {
         Metrics {
             extensive: config.extensive_metrics,
             has_key_names: config.metrics_key_names,
-            heartbeat: config.limits.heartbeat,
+            heartbeat: Some(config.limits.heartbeat),
             gates: Some(config.feature_gates.clone()),
             work: self.work.with_slow(config.slow.apply),
             ..self
@@ -328,7 +286,7 @@ impl Metrics {
     /// they are late.
     pub fn measure(&self, status: &Status, turn: &TurnTimes) -> Option<Duration> {
         let peers = self.peers().map_or(0, |peers| peers.connected());
-        let late = self.work.measure(status, turn, (peers > 0).then_some(self.heartbeat));
+        let late = self.work.measure(status, turn, self.heartbeat.filter(|_| peers > 0));
         self.phases.turned(status, turn);
         self.now.set(turn.ended);
         late
@@ -362,40 +320,7 @@ impl Metrics {
                 Fact::LeaseExpired { .. } => self.lease_expired.add(1),
                 Fact::LeaseRenewed { .. } => self.lease_renewed.add(1),
                 Fact::Replacement(event) => self.replacements.count(event),
-                Fact::BecameRole { .. }
-                | Fact::Committed { .. }
-                | Fact::Applied { .. }
-                | Fact::AlarmRaised { .. }
-                | Fact::AlarmCleared { .. }
-                | Fact::Parted { .. }
-                | Fact::HashAsked { .. }
-                | Fact::HashTold { .. }
-                | Fact::Compacted { .. }
-                | Fact::Raised { .. }
-                | Fact::CompactionFinished { .. }
-                | Fact::CheckpointSaved { .. }
-                | Fact::Reclaimed { .. }
-                | Fact::SnapshotInstalled { .. }
-                | Fact::LeadershipOffered { .. }
-                | Fact::MembersChanged { .. }
-                | Fact::ChangeRefused { .. }
-                | Fact::Removed
-                | Fact::MatchedLowered { .. }
-                | Fact::EntriesLost { .. }
-                | Fact::Damaged { .. }
-                | Fact::Repaired { .. }
-                | Fact::Unrepaired { .. }
-                | Fact::HandsOverForRoom { .. }
-                | Fact::Yields { .. }
-                | Fact::Withdrawn { .. }
-                | Fact::ServesAgain
-                | Fact::StateDiscarded { .. }
-                | Fact::HandOverRefused { .. }
-                | Fact::Spared { .. }
-                | Fact::DamageLeft { .. }
-                | Fact::Found(_)
-                | Fact::Resolved(_)
-                | Fact::Scrubbed { .. } => {}
+                _ => {}
             }
         }
     }
@@ -435,7 +360,7 @@ impl Metrics {
     /// Counts a durable write of the log, with its size and the duration of write and sync.
     pub fn wal_synced(&self, bytes: u64, took: Duration) {
         self.wal_bytes.set(self.wal_bytes.get().saturating_add(bytes));
-        self.wal_fsync.observe(took.as_secs_f64());
+        self.work.wal_fsync.observe(took.as_secs_f64());
     }
 
     /// Sets the cluster's version, such as `3.7`.
@@ -580,7 +505,7 @@ impl Metrics {
         let help = "Write and sync of a batch of the log, which are one order to the disk.";
         for name in ["etcd_disk_wal_fsync_duration_seconds", "etcd_disk_wal_write_duration_seconds"]
         {
-            exposition.histogram(name, help).buckets(&self.wal_fsync);
+            exposition.histogram(name, help).buckets(&self.work.wal_fsync);
         }
         exposition
             .gauge("etcd_disk_wal_write_bytes_total", "Bytes written to the log.")
@@ -677,14 +602,12 @@ impl Metrics {
 
 impl Check {
     fn labels(self) -> String {
-        let mut labels = String::new();
         let (kind, name) = match self {
             Check::Health => ("health", "health"),
             Check::Livez(name) => ("livez", name),
             Check::Readyz(name) => ("readyz", name),
         };
-        let _ = write!(labels, "type=\"{kind}\",name=\"{name}\"");
-        labels
+        format!("type=\"{kind}\",name=\"{name}\"")
     }
 }
 

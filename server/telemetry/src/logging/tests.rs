@@ -29,26 +29,29 @@ impl Shared {
     }
 }
 
-fn logged(level: Level, events: impl FnOnce()) -> Vec<Value> {
+/// The text that a sink gets for these events. The sinks `before` get each line first.
+fn written(level: Level, format: Format, mut before: Vec<Sink>, events: impl FnOnce()) -> String {
     let sink = Shared::default();
-    let (layer, logging) =
-        start(level, Format::Json, vec![Box::new(sink.clone())]).expect("starts");
+    before.push(Box::new(sink.clone()));
+    let (layer, logging) = start(level, format, before).expect("starts");
     tracing::subscriber::with_default(tracing_subscriber::registry().with(layer), events);
     assert!(logging.flush(Duration::from_secs(10)));
-    sink.text().lines().map(|line| serde_json::from_str(line).expect("is JSON")).collect()
+    sink.text()
+}
+
+fn logged(level: Level, events: impl FnOnce()) -> Vec<Value> {
+    written(level, Format::Json, Vec::new(), events)
+        .lines()
+        .map(|line| serde_json::from_str(line).expect("is JSON"))
+        .collect()
 }
 
 #[test]
 fn a_line_has_etcd_s_keys_first_and_then_the_fields() {
-    let sink = Shared::default();
-    let (layer, logging) =
-        start(Level::Info, Format::Json, vec![Box::new(sink.clone())]).expect("starts");
-    tracing::subscriber::with_default(tracing_subscriber::registry().with(layer), || {
+    let text = written(Level::Info, Format::Json, Vec::new(), || {
         let elapsed = Duration::from_millis(1500);
         info!(name = "m\"1", revision = -3, whole = true, took = %took(elapsed), "ready to serve");
     });
-    assert!(logging.flush(Duration::from_secs(10)));
-    let text = sink.text();
     let (head, tail) = text.split_once("\"caller\"").expect("has a caller");
     assert!(head.starts_with(r#"{"level":"info","ts":"20"#), "{head}");
     let (caller, tail) = tail.split_once(',').expect("goes on");
@@ -62,15 +65,10 @@ fn a_line_has_etcd_s_keys_first_and_then_the_fields() {
 
 #[test]
 fn the_console_format_has_columns_separated_by_tabs() {
-    let sink = Shared::default();
-    let started = start(Level::Info, Format::Console, vec![Box::new(sink.clone())]);
-    let (layer, logging) = started.expect("starts");
-    tracing::subscriber::with_default(tracing_subscriber::registry().with(layer), || {
+    let text = written(Level::Info, Format::Console, Vec::new(), || {
         warn!(key = "a\u{1b}[2J", "two\nlines");
         info!("bare");
     });
-    assert!(logging.flush(Duration::from_secs(10)));
-    let text = sink.text();
     let lines: Vec<Vec<&str>> = text.lines().map(|line| line.split('\t').collect()).collect();
     assert_eq!(lines.len(), 2, "{text}");
     assert!(
@@ -174,15 +172,11 @@ impl Write for Broken {
 
 #[test]
 fn a_broken_sink_does_not_affect_the_other_sinks() {
-    let sink = Shared::default();
-    let sinks: Vec<Sink> = vec![Box::new(Broken), Box::new(sink.clone())];
-    let (layer, logging) = start(Level::Info, Format::Json, sinks).expect("starts");
-    tracing::subscriber::with_default(tracing_subscriber::registry().with(layer), || {
+    let text = written(Level::Info, Format::Json, vec![Box::new(Broken)], || {
         info!("one");
         info!("two");
     });
-    assert!(logging.flush(Duration::from_secs(10)));
-    assert_eq!(sink.text().lines().count(), 2);
+    assert_eq!(text.lines().count(), 2);
 }
 
 #[test]

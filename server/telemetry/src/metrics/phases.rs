@@ -41,7 +41,7 @@ const HANDOVER: Duration = Duration::from_millis(10);
 const NAMES: [&str; 4] = ["queue", "disk", "replication", "apply"];
 
 /// When the entries of one turn reached each phase.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Batch {
     last: Index,
     /// Since when a command has waited for these entries.
@@ -90,18 +90,11 @@ impl Phases {
         }
         if last > before {
             let asked = self.waiting.take().unwrap_or(turn.began);
-            let (written, durable) = (turn.ended, None);
+
             if batches.len() == BATCHES_MAX {
                 batches.pop_front();
             }
-            batches.push_back(Batch {
-                last,
-                asked,
-                written,
-                durable,
-                committed: None,
-                applied: None,
-            });
+            batches.push_back(Batch { last, asked, written: turn.ended, ..Batch::default() });
         }
         if status.pending == 0 {
             self.waiting.set(None);
@@ -153,13 +146,8 @@ impl Phases {
         let own_disk = disk <= replication && disk > replication / 2;
         let slowest = match queue.max(replication).max(apply) {
             most if most == queue => 0,
-            most if most == replication => {
-                if own_disk {
-                    1
-                } else {
-                    2
-                }
-            }
+            most if most == replication && own_disk => 1,
+            most if most == replication => 2,
             _ => 3,
         };
         self.slow[slowest].add(1);
@@ -221,10 +209,8 @@ mod tests {
         };
         let began = Instant(began_ms * 1_000_000);
         let ended = began + Duration::from_millis(1);
-        phases.turned(
-            &status,
-            &TurnTimes { began, ended, durable: Index(durable), asked, published: false },
-        );
+        let times = TurnTimes { began, ended, durable: Index(durable), asked, published: false };
+        phases.turned(&status, &times);
     }
 
     fn took(phases: &Phases) -> [f64; 4] {

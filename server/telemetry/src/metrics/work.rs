@@ -29,6 +29,7 @@ pub(super) struct Work {
     puts: Counter,
     deletes: Counter,
     put_bytes: Counter,
+    pub wal_fsync: Histogram,
     commits: Histogram,
     slow_commits: Counter,
     /// The duration above which a commit is slow: `--warning-apply-duration`.
@@ -53,6 +54,7 @@ impl Default for Work {
             puts: Counter::default(),
             deletes: Counter::default(),
             put_bytes: Counter::default(),
+            wal_fsync: Histogram::exponential(0.001, 2.0, 14),
             commits: Histogram::exponential(0.001, 2.0, 14),
             slow_commits: Counter::default(),
             slow: SlowOptions::default().apply,
@@ -179,11 +181,9 @@ impl Work {
         exposition
             .gauge("etcd_debugging_mvcc_db_compaction_last", "Its end, in seconds since 1970.")
             .value(self.last_compaction.get());
+        let help = "Turns that applied changes and published the new state.";
         exposition
-            .histogram(
-                "etcd_disk_backend_commit_duration_seconds",
-                "Turns that applied changes and published the new state.",
-            )
+            .histogram("etcd_disk_backend_commit_duration_seconds", help)
             .buckets(&self.commits);
         exposition
             .histogram(
