@@ -27,137 +27,90 @@ pub struct ConnectionId {
     pub client: Option<IpAddr>,
 }
 
-/// The methods that are served. A transport answers any other path with Unimplemented.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Method {
-    Range,
-    Put,
-    DeleteRange,
-    Txn,
-    Compact,
-    Watch,
-    LeaseGrant,
-    LeaseRevoke,
-    LeaseKeepAlive,
-    LeaseTimeToLive,
-    LeaseLeases,
-    MemberList,
-    MemberAdd,
-    MemberRemove,
-    MemberUpdate,
-    MemberPromote,
-    Downgrade,
-    Status,
-    Alarm,
-    RangeStream,
-    Defragment,
-    Hash,
-    HashKv,
-    Snapshot,
-    MoveLeader,
-    Lock,
-    Unlock,
-    Campaign,
-    Proclaim,
-    Leader,
-    Observe,
-    Resign,
-    AuthEnable,
-    AuthDisable,
-    AuthStatus,
-    Authenticate,
-    UserAdd,
-    UserGet,
-    UserList,
-    UserDelete,
-    UserChangePassword,
-    UserGrantRole,
-    UserRevokeRole,
-    RoleAdd,
-    RoleGet,
-    RoleList,
-    RoleDelete,
-    RoleGrantPermission,
-    RoleRevokePermission,
-    HealthCheck,
-    HealthList,
-    HealthWatch,
+macro_rules! methods {
+    ($($name:ident = $path:literal,)*) => {
+        /// The methods that are served. A transport answers any other path with Unimplemented.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+        pub enum Method { $($name,)* }
+
+        /// Each method with its path, in the order of their numbers.
+        const PATHS: &[(Method, &str)] = &[$((Method::$name, $path),)*];
+    };
+}
+
+methods! {
+    Range = "/etcdserverpb.KV/Range",
+    Put = "/etcdserverpb.KV/Put",
+    DeleteRange = "/etcdserverpb.KV/DeleteRange",
+    Txn = "/etcdserverpb.KV/Txn",
+    Compact = "/etcdserverpb.KV/Compact",
+    Watch = "/etcdserverpb.Watch/Watch",
+    LeaseGrant = "/etcdserverpb.Lease/LeaseGrant",
+    LeaseRevoke = "/etcdserverpb.Lease/LeaseRevoke",
+    LeaseKeepAlive = "/etcdserverpb.Lease/LeaseKeepAlive",
+    LeaseTimeToLive = "/etcdserverpb.Lease/LeaseTimeToLive",
+    LeaseLeases = "/etcdserverpb.Lease/LeaseLeases",
+    MemberList = "/etcdserverpb.Cluster/MemberList",
+    MemberAdd = "/etcdserverpb.Cluster/MemberAdd",
+    MemberRemove = "/etcdserverpb.Cluster/MemberRemove",
+    MemberUpdate = "/etcdserverpb.Cluster/MemberUpdate",
+    MemberPromote = "/etcdserverpb.Cluster/MemberPromote",
+    Downgrade = "/etcdserverpb.Maintenance/Downgrade",
+    Status = "/etcdserverpb.Maintenance/Status",
+    Alarm = "/etcdserverpb.Maintenance/Alarm",
+    RangeStream = "/etcdserverpb.KV/RangeStream",
+    Defragment = "/etcdserverpb.Maintenance/Defragment",
+    Hash = "/etcdserverpb.Maintenance/Hash",
+    HashKv = "/etcdserverpb.Maintenance/HashKV",
+    Snapshot = "/etcdserverpb.Maintenance/Snapshot",
+    MoveLeader = "/etcdserverpb.Maintenance/MoveLeader",
+    Lock = "/v3lockpb.Lock/Lock",
+    Unlock = "/v3lockpb.Lock/Unlock",
+    Campaign = "/v3electionpb.Election/Campaign",
+    Proclaim = "/v3electionpb.Election/Proclaim",
+    Leader = "/v3electionpb.Election/Leader",
+    Observe = "/v3electionpb.Election/Observe",
+    Resign = "/v3electionpb.Election/Resign",
+    AuthEnable = "/etcdserverpb.Auth/AuthEnable",
+    AuthDisable = "/etcdserverpb.Auth/AuthDisable",
+    AuthStatus = "/etcdserverpb.Auth/AuthStatus",
+    Authenticate = "/etcdserverpb.Auth/Authenticate",
+    UserAdd = "/etcdserverpb.Auth/UserAdd",
+    UserGet = "/etcdserverpb.Auth/UserGet",
+    UserList = "/etcdserverpb.Auth/UserList",
+    UserDelete = "/etcdserverpb.Auth/UserDelete",
+    UserChangePassword = "/etcdserverpb.Auth/UserChangePassword",
+    UserGrantRole = "/etcdserverpb.Auth/UserGrantRole",
+    UserRevokeRole = "/etcdserverpb.Auth/UserRevokeRole",
+    RoleAdd = "/etcdserverpb.Auth/RoleAdd",
+    RoleGet = "/etcdserverpb.Auth/RoleGet",
+    RoleList = "/etcdserverpb.Auth/RoleList",
+    RoleDelete = "/etcdserverpb.Auth/RoleDelete",
+    RoleGrantPermission = "/etcdserverpb.Auth/RoleGrantPermission",
+    RoleRevokePermission = "/etcdserverpb.Auth/RoleRevokePermission",
+    HealthCheck = "/grpc.health.v1.Health/Check",
+    HealthList = "/grpc.health.v1.Health/List",
+    HealthWatch = "/grpc.health.v1.Health/Watch",
 }
 
 impl Method {
-    const PATHS: [(Method, &'static str); 52] = [
-        (Method::Range, "/etcdserverpb.KV/Range"),
-        (Method::Put, "/etcdserverpb.KV/Put"),
-        (Method::DeleteRange, "/etcdserverpb.KV/DeleteRange"),
-        (Method::Txn, "/etcdserverpb.KV/Txn"),
-        (Method::Compact, "/etcdserverpb.KV/Compact"),
-        (Method::Watch, "/etcdserverpb.Watch/Watch"),
-        (Method::LeaseGrant, "/etcdserverpb.Lease/LeaseGrant"),
-        (Method::LeaseRevoke, "/etcdserverpb.Lease/LeaseRevoke"),
-        (Method::LeaseKeepAlive, "/etcdserverpb.Lease/LeaseKeepAlive"),
-        (Method::LeaseTimeToLive, "/etcdserverpb.Lease/LeaseTimeToLive"),
-        (Method::LeaseLeases, "/etcdserverpb.Lease/LeaseLeases"),
-        (Method::MemberList, "/etcdserverpb.Cluster/MemberList"),
-        (Method::MemberAdd, "/etcdserverpb.Cluster/MemberAdd"),
-        (Method::MemberRemove, "/etcdserverpb.Cluster/MemberRemove"),
-        (Method::MemberUpdate, "/etcdserverpb.Cluster/MemberUpdate"),
-        (Method::MemberPromote, "/etcdserverpb.Cluster/MemberPromote"),
-        (Method::Downgrade, "/etcdserverpb.Maintenance/Downgrade"),
-        (Method::Status, "/etcdserverpb.Maintenance/Status"),
-        (Method::Alarm, "/etcdserverpb.Maintenance/Alarm"),
-        (Method::RangeStream, "/etcdserverpb.KV/RangeStream"),
-        (Method::Defragment, "/etcdserverpb.Maintenance/Defragment"),
-        (Method::Hash, "/etcdserverpb.Maintenance/Hash"),
-        (Method::HashKv, "/etcdserverpb.Maintenance/HashKV"),
-        (Method::Snapshot, "/etcdserverpb.Maintenance/Snapshot"),
-        (Method::MoveLeader, "/etcdserverpb.Maintenance/MoveLeader"),
-        (Method::Lock, "/v3lockpb.Lock/Lock"),
-        (Method::Unlock, "/v3lockpb.Lock/Unlock"),
-        (Method::Campaign, "/v3electionpb.Election/Campaign"),
-        (Method::Proclaim, "/v3electionpb.Election/Proclaim"),
-        (Method::Leader, "/v3electionpb.Election/Leader"),
-        (Method::Observe, "/v3electionpb.Election/Observe"),
-        (Method::Resign, "/v3electionpb.Election/Resign"),
-        (Method::AuthEnable, "/etcdserverpb.Auth/AuthEnable"),
-        (Method::AuthDisable, "/etcdserverpb.Auth/AuthDisable"),
-        (Method::AuthStatus, "/etcdserverpb.Auth/AuthStatus"),
-        (Method::Authenticate, "/etcdserverpb.Auth/Authenticate"),
-        (Method::UserAdd, "/etcdserverpb.Auth/UserAdd"),
-        (Method::UserGet, "/etcdserverpb.Auth/UserGet"),
-        (Method::UserList, "/etcdserverpb.Auth/UserList"),
-        (Method::UserDelete, "/etcdserverpb.Auth/UserDelete"),
-        (Method::UserChangePassword, "/etcdserverpb.Auth/UserChangePassword"),
-        (Method::UserGrantRole, "/etcdserverpb.Auth/UserGrantRole"),
-        (Method::UserRevokeRole, "/etcdserverpb.Auth/UserRevokeRole"),
-        (Method::RoleAdd, "/etcdserverpb.Auth/RoleAdd"),
-        (Method::RoleGet, "/etcdserverpb.Auth/RoleGet"),
-        (Method::RoleList, "/etcdserverpb.Auth/RoleList"),
-        (Method::RoleDelete, "/etcdserverpb.Auth/RoleDelete"),
-        (Method::RoleGrantPermission, "/etcdserverpb.Auth/RoleGrantPermission"),
-        (Method::RoleRevokePermission, "/etcdserverpb.Auth/RoleRevokePermission"),
-        (Method::HealthCheck, "/grpc.health.v1.Health/Check"),
-        (Method::HealthList, "/grpc.health.v1.Health/List"),
-        (Method::HealthWatch, "/grpc.health.v1.Health/Watch"),
-    ];
-
     pub fn from_path(path: &str) -> Option<Method> {
-        Method::PATHS.iter().find(|(_, known)| *known == path).map(|(method, _)| *method)
+        PATHS.iter().find(|(_, known)| *known == path).map(|(method, _)| *method)
     }
 
     /// Whether some method of this service (`etcdserverpb.KV`) is served.
     pub(crate) fn is_service(service: &str) -> bool {
         let of = |path: &str| path[1..].rsplit_once('/').is_some_and(|(of, _)| of == service);
-        Method::PATHS.iter().any(|(_, path)| of(path))
+        PATHS.iter().any(|(_, path)| of(path))
     }
 
     pub fn path(self) -> &'static str {
-        let row = Method::PATHS.iter().find(|(method, _)| *method == self);
-        row.expect("every method is in the table").1
+        PATHS[self as usize].1
     }
 
     /// All methods, in the order of their numbers.
     pub fn all() -> impl Iterator<Item = Method> {
-        Method::PATHS.iter().map(|(method, _)| *method)
+        PATHS.iter().map(|(method, _)| *method)
     }
 
     /// Whether the call can have more than one request message or more than one answer.

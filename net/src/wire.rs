@@ -24,8 +24,9 @@
 //! header.
 
 use bytes::{Bytes, BytesMut};
-use holdfast_core::api::query::{Answer, AnswerBody, Header, Query, RangeAnswer};
+use holdfast_core::api::query::{Answer, AnswerBody, Query, Write};
 use holdfast_core::api::rejection::Rejection;
+use holdfast_core::id::{LeaseId, MemberId};
 use prost::{Message, Name};
 
 use crate::call::{Code, GrpcStatus, Method};
@@ -58,6 +59,7 @@ pub use header::Origin;
 pub use health::{
     Serving, decode_health_check, encode_health, encode_health_list, unknown_health_service,
 };
+pub use kv::encode_range_piece;
 pub use maintenance::{SERVER_VERSION, STORAGE_VERSION};
 pub(crate) use read::TXN_DEPTH_MAX;
 pub use shown::{describe_request, shown_key};
@@ -108,30 +110,53 @@ pub fn decode_query(
         Method::Put => kv::decode_put(message, limits),
         Method::DeleteRange => kv::decode_delete_range(message, limits),
         Method::Txn => txn::decode(message, limits),
-        Method::Compact => kv::decode_compact(message),
-        Method::LeaseGrant => lease::decode_grant(message),
-        Method::LeaseRevoke => lease::decode_revoke(message),
+        Method::Compact => {
+            let pb::CompactionRequest { revision, physical } = decode(message)?;
+            Ok(Query::Write(Write::Compact { revision, physical }))
+        }
+        Method::LeaseGrant => {
+            let pb::LeaseGrantRequest { id, ttl } = decode(message)?;
+            Ok(Query::Write(Write::LeaseGrant { id: LeaseId(id), ttl }))
+        }
+        Method::LeaseRevoke => {
+            let pb::LeaseRevokeRequest { id } = decode(message)?;
+            Ok(Query::Write(Write::LeaseRevoke { id: LeaseId(id) }))
+        }
         Method::LeaseKeepAlive => lease::decode_keep_alive(message),
-        Method::LeaseTimeToLive => lease::decode_time_to_live(message),
-        Method::LeaseLeases => lease::decode_leases(message),
-        Method::MemberList => cluster::decode_member_list(message),
+        Method::LeaseTimeToLive => {
+            let pb::LeaseTimeToLiveRequest { id, keys } = decode(message)?;
+            Ok(Query::LeaseTimeToLive { id: LeaseId(id), keys })
+        }
+        Method::LeaseLeases => {
+            Ok(decode::<pb::LeaseLeasesRequest>(message).map(|_| Query::LeaseLeases)?)
+        }
+        Method::MemberList => {
+            let pb::MemberListRequest { linearizable } = decode(message)?;
+            Ok(Query::MemberList { linearizable })
+        }
         Method::MemberAdd => cluster::decode_member_add(message),
         Method::MemberRemove => cluster::decode_member_remove(message),
         Method::MemberUpdate => cluster::decode_member_update(message),
         Method::MemberPromote => cluster::decode_member_promote(message),
         Method::Downgrade => downgrade::decode(message),
-        Method::Status => maintenance::decode_status(message),
+        Method::Status => Ok(decode::<pb::StatusRequest>(message).map(|_| Query::Status)?),
         Method::Alarm => maintenance::decode_alarm(message),
-        Method::Defragment => maintenance::decode_defragment(message),
-        Method::Hash => maintenance::decode_hash(message),
-        Method::HashKv => maintenance::decode_hash_kv(message),
-        Method::MoveLeader => maintenance::decode_move_leader(message),
+        Method::Defragment => {
+            Ok(decode::<pb::DefragmentRequest>(message).map(|_| Query::Defragment)?)
+        }
+        Method::Hash => Ok(decode::<pb::HashRequest>(message).map(|_| Query::Hash)?),
+        Method::HashKv => {
+            Ok(Query::HashKv { revision: decode::<pb::HashKvRequest>(message)?.revision })
+        }
+        Method::MoveLeader => Ok(Query::MoveLeader {
+            to: MemberId(decode::<pb::MoveLeaderRequest>(message)?.target_id),
+        }),
         // The calls of the Auth service are handled above. The rest are streams, or consist of
         // several requests.
-        _ => Err(GrpcStatus {
-            code: Code::Internal,
-            message: format!("{} is not a query", method.path()),
-        }),
+        _ => {
+            let message = format!("{} is not a query", method.path());
+            Err(GrpcStatus { code: Code::Internal, message })
+        }
     }
 }
 
@@ -160,6 +185,7 @@ pub fn encode_answer(origin: Origin, answer: &Answer, out: &mut BytesMut) {
 
 fn assemble_answer(origin: Origin, answer: &Answer, out: &mut PayloadBuilder) {
     let header = answer.header;
+    let head = || origin.header(header);
     match &answer.body {
         AnswerBody::Range(range) => kv::encode_range(origin, header, range, out),
         AnswerBody::Put(prev) => kv::encode_put(origin, header, prev.as_ref(), out),
@@ -168,69 +194,48 @@ fn assemble_answer(origin: Origin, answer: &Answer, out: &mut PayloadBuilder) {
         AnswerBody::LeaseKeepAlive { id, ttl } => {
             lease::encode_keep_alive(origin, header, *id, *ttl, out);
         }
-        AnswerBody::Compact => {
-            append(&pb::CompactionResponse { header: Some(origin.header(header)) }, out);
-        }
+        AnswerBody::Compact => append(&pb::CompactionResponse { header: Some(head()) }, out),
         AnswerBody::LeaseGrant { id, ttl } => {
-            append(&lease::grant_response(origin.header(header), *id, *ttl), out);
+            let (header, error) = (Some(head()), String::new());
+            append(&pb::LeaseGrantResponse { header, id: id.0, ttl: *ttl, error }, out);
         }
-        AnswerBody::LeaseRevoke => {
-            append(&pb::LeaseRevokeResponse { header: Some(origin.header(header)) }, out);
-        }
+        AnswerBody::LeaseRevoke => append(&pb::LeaseRevokeResponse { header: Some(head()) }, out),
         AnswerBody::LeaseTimeToLive { id, ttl, granted, keys } => {
-            let (header, keys_after) = (Some(origin.header(header)), Vec::new());
-            let (id, ttl, granted_ttl) = (id.0, *ttl, *granted);
+            let (id, ttl, granted_ttl, header) = (id.0, *ttl, *granted, Some(head()));
             append(
-                &pb::LeaseTimeToLiveResponse { header, id, ttl, granted_ttl, keys: keys_after },
+                &pb::LeaseTimeToLiveResponse { header, id, ttl, granted_ttl, keys: vec![] },
                 out,
             );
             kv::write_pairs(keys, out);
         }
         AnswerBody::LeaseLeases(leases) => {
-            let header = Some(origin.header(header));
-            append(&pb::LeaseLeasesResponse { header, leases: Vec::new() }, out);
+            append(&pb::LeaseLeasesResponse { header: Some(head()), leases: Vec::new() }, out);
             kv::write_pairs(leases, out);
         }
-        AnswerBody::MemberList(members) => {
-            append(&cluster::member_list_response(origin, header, members), out);
-        }
         AnswerBody::MemberAdd { member, members } => {
-            append(&cluster::member_add_response(origin, header, member, members), out);
+            append(&cluster::member_add_response(origin, header, member, members), out)
         }
-        // The responses to removal, update and promotion have the same fields.
-        AnswerBody::Members(members) => {
-            append(&cluster::member_list_response(origin, header, members), out);
+        // The responses to removal, update and promotion have the same fields as the list.
+        AnswerBody::MemberList(members) | AnswerBody::Members(members) => {
+            append(&cluster::member_list_response(origin, header, members), out)
         }
-        AnswerBody::Downgrade(version) => {
-            append(&downgrade::response(origin.header(header), *version), out);
-        }
-        AnswerBody::Status(status) => {
-            append(&maintenance::status_response(origin.header(header), status), out);
-        }
+        AnswerBody::Downgrade(version) => append(&downgrade::response(head(), *version), out),
+        AnswerBody::Status(status) => append(&maintenance::status_response(head(), status), out),
         // In etcd, neither response has a header.
         AnswerBody::Defragment => append(&pb::DefragmentResponse::default(), out),
         AnswerBody::MoveLeader => append(&pb::MoveLeaderResponse::default(), out),
         AnswerBody::Hash(hash) => {
-            append(&pb::HashResponse { header: Some(origin.header(header)), hash: *hash }, out);
+            append(&pb::HashResponse { header: Some(head()), hash: *hash }, out)
         }
-        AnswerBody::HashKv(hash) => {
-            append(&maintenance::hash_kv_response(origin.header(header), hash), out);
-        }
-        AnswerBody::Auth(reply) => auth::encode(origin.header(header), reply, out),
-        AnswerBody::Alarms(alarms) => {
-            append(&maintenance::alarm_response(origin.header(header), alarms), out);
-        }
+        AnswerBody::HashKv(hash) => append(&maintenance::hash_kv_response(head(), hash), out),
+        AnswerBody::Auth(reply) => auth::encode(head(), reply, out),
+        AnswerBody::Alarms(alarms) => append(&maintenance::alarm_response(head(), alarms), out),
     }
 }
 
 /// Decodes a request that does not become a [`Query`].
 pub fn decode_request<M: Name + Default>(message: &Bytes) -> Result<M, GrpcStatus> {
     Ok(decode(message)?)
-}
-
-/// Encodes one message of a RangeStream. Only the last one has a header.
-pub fn encode_range_piece(origin: Origin, header: Option<Header>, range: &RangeAnswer) -> Payload {
-    kv::encode_range_piece(origin, header, range)
 }
 
 /// Decodes a message with prost, where speed does not matter.

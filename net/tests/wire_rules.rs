@@ -330,16 +330,13 @@ fn lease_requests_are_decoded() {
     assert_eq!(grant(9_000_000_000, -7), Ok(granted));
     assert_eq!(grant(-1, 0), Ok(Query::Write(Write::LeaseGrant { id: LeaseId(0), ttl: -1 })));
     let id = LeaseId(i64::MIN);
-    let of = |method, message: &dyn Fn() -> Bytes| {
-        decode_query(method, &message(), &WireLimits::default())
-    };
-    let revoke = || bytes(&pb::LeaseRevokeRequest { id: id.0 });
-    let renew = || bytes(&pb::LeaseKeepAliveRequest { id: id.0 });
-    let look = || bytes(&pb::LeaseTimeToLiveRequest { id: id.0, keys: true });
-    assert_eq!(of(Method::LeaseRevoke, &revoke), Ok(Query::Write(Write::LeaseRevoke { id })));
-    assert_eq!(of(Method::LeaseKeepAlive, &renew), Ok(Query::LeaseKeepAlive { id }));
-    assert_eq!(of(Method::LeaseTimeToLive, &look), Ok(Query::LeaseTimeToLive { id, keys: true }));
-    assert_eq!(of(Method::LeaseLeases, &Bytes::new), Ok(Query::LeaseLeases));
+    let revoked = query(Method::LeaseRevoke, &pb::LeaseRevokeRequest { id: id.0 });
+    assert_eq!(revoked, Ok(Query::Write(Write::LeaseRevoke { id })));
+    let renewed = query(Method::LeaseKeepAlive, &pb::LeaseKeepAliveRequest { id: id.0 });
+    assert_eq!(renewed, Ok(Query::LeaseKeepAlive { id }));
+    let left = query(Method::LeaseTimeToLive, &pb::LeaseTimeToLiveRequest { id: id.0, keys: true });
+    assert_eq!(left, Ok(Query::LeaseTimeToLive { id, keys: true }));
+    assert_eq!(query(Method::LeaseLeases, &pb::LeaseLeasesRequest {}), Ok(Query::LeaseLeases));
 }
 
 #[test]

@@ -19,11 +19,6 @@ use crate::call::GrpcStatus;
 use crate::proto::etcdserverpb as pb;
 use crate::runtime::address::address_and_path;
 
-pub(super) fn decode_member_list(message: &Bytes) -> Result<Query, GrpcStatus> {
-    let request: pb::MemberListRequest = decode(message)?;
-    Ok(Query::MemberList { linearizable: request.linearizable })
-}
-
 pub(super) fn decode_member_add(message: &Bytes) -> Result<Query, GrpcStatus> {
     let request: pb::MemberAddRequest = decode(message)?;
     let mut peer_urls = peer_urls(&request.peer_ur_ls)?;

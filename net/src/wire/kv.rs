@@ -14,7 +14,7 @@ use holdfast_core::id::LeaseId;
 use holdfast_core::mvcc::Pairs;
 
 use super::header::Origin;
-use super::{WireLimits, decode, read, write};
+use super::{WireLimits, read, write};
 use crate::call::GrpcStatus;
 use crate::payload::{Payload, PayloadBuilder};
 use crate::proto::etcdserverpb as pb;
@@ -42,11 +42,6 @@ pub(super) fn decode_delete_range(
     let delete = delete_range(request)?;
     limits.check_size(message)?;
     Ok(Query::Write(Write::DeleteRange(delete)))
-}
-
-pub(super) fn decode_compact(message: &Bytes) -> Result<Query, GrpcStatus> {
-    let request: pb::CompactionRequest = decode(message)?;
-    Ok(Query::Write(Write::Compact { revision: request.revision, physical: request.physical }))
 }
 
 pub(super) fn range(request: pb::RangeRequest) -> Result<Range, Rejection> {
@@ -134,13 +129,9 @@ pub(super) fn encode_range(
     write_range(range, out);
 }
 
-/// Encodes one message of a RangeStream: the answer of a range as a field, with or without a
-/// header.
-pub(super) fn encode_range_piece(
-    origin: Origin,
-    header: Option<Header>,
-    range: &RangeAnswer,
-) -> Payload {
+/// Encodes one message of a RangeStream: the answer of a range as a field. Only the last message
+/// has a header.
+pub fn encode_range_piece(origin: Origin, header: Option<Header>, range: &RangeAnswer) -> Payload {
     let len = header.map_or(0, |header| origin.len(header)) + range_len(range);
     let mut out = PayloadBuilder::sharing(BytesMut::new());
     out.reserve(write::framed_len(RANGE_RESPONSE, len) - range_shared(range, &out));

@@ -23,11 +23,6 @@ pub const STORAGE_VERSION: &str = "3.7.0";
 /// What etcd shows for a quota of 0.
 const QUOTA_DEFAULT: i64 = 2 << 30;
 
-pub(super) fn decode_status(message: &Bytes) -> Result<Query, GrpcStatus> {
-    decode::<pb::StatusRequest>(message)?;
-    Ok(Query::Status)
-}
-
 /// Decodes an alarm request. For an unknown type of alarm, etcd lists, raises and clears nothing,
 /// and so does Holdfast. An unknown action crashes etcd. Holdfast refuses such an action with
 /// etcd's text for an unknown action of Downgrade.
@@ -54,26 +49,6 @@ pub(super) fn decode_alarm(message: &Bytes) -> Result<Query, GrpcStatus> {
             return Err(GrpcStatus { code: Code::Unknown, message });
         }
     })
-}
-
-pub(super) fn decode_defragment(message: &Bytes) -> Result<Query, GrpcStatus> {
-    decode::<pb::DefragmentRequest>(message)?;
-    Ok(Query::Defragment)
-}
-
-pub(super) fn decode_hash(message: &Bytes) -> Result<Query, GrpcStatus> {
-    decode::<pb::HashRequest>(message)?;
-    Ok(Query::Hash)
-}
-
-pub(super) fn decode_hash_kv(message: &Bytes) -> Result<Query, GrpcStatus> {
-    let request: pb::HashKvRequest = decode(message)?;
-    Ok(Query::HashKv { revision: request.revision })
-}
-
-pub(super) fn decode_move_leader(message: &Bytes) -> Result<Query, GrpcStatus> {
-    let request: pb::MoveLeaderRequest = decode(message)?;
-    Ok(Query::MoveLeader { to: MemberId(request.target_id) })
 }
 
 pub(super) fn hash_kv_response(header: pb::ResponseHeader, hash: &KvHash) -> pb::HashKvResponse {

@@ -46,11 +46,8 @@ fn calls_that_come_together_are_one_batch() {
     run(async {
         let (world, mut sender) = connected().await;
         run_until_idle().await;
-        let mut responses = Vec::new();
-        for number in 0..100u32 {
-            let response = ask(&mut sender, PUT, &[], &number.to_be_bytes());
-            responses.push(response);
-        }
+        let ask = |number: u32| ask(&mut sender, PUT, &[], &number.to_be_bytes());
+        let responses: Vec<_> = (0..100).map(ask).collect();
         for (number, response) in responses.into_iter().enumerate() {
             assert_eq!(answer(response).await, ok(&(number as u32).to_be_bytes()));
         }
@@ -248,11 +245,7 @@ fn a_client_that_was_slow_gets_every_answer() {
 fn a_lost_connection_cancels_its_calls() {
     run(async {
         let (world, mut sender) = connected().await;
-        let mut calls = Vec::new();
-        for _ in 0..10 {
-            let response = ask(&mut sender, RANGE, &[], b"x");
-            calls.push(response);
-        }
+        let _calls: Vec<_> = (0..10).map(|_| ask(&mut sender, RANGE, &[], b"x")).collect();
         run_until_idle().await;
         assert_eq!(world.streams.open(), 10);
         world.server.abort();

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_net::call::FromClient;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, ReadBuf};
+use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, WriteHalf};
 
 use super::world::*;
 
@@ -235,17 +235,7 @@ fn a_client_that_vanishes_is_detected_by_keepalive() {
 }
 
 /// A connection that can never be shut down, like TLS with records for a client that does not read.
-struct Stuck(DuplexStream);
-
-impl AsyncRead for Stuck {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, buf)
-    }
-}
+struct Stuck(WriteHalf<DuplexStream>);
 
 impl AsyncWrite for Stuck {
     fn poll_write(
@@ -269,7 +259,8 @@ impl AsyncWrite for Stuck {
 fn a_connection_whose_shutdown_hangs_is_still_closed() {
     run(async {
         let (mut client, server) = tokio::io::duplex(1 << 10);
-        let world = start_on(Stuck(server), |_| {});
+        let (reader, writer) = tokio::io::split(server);
+        let world = start_on(tokio::io::join(reader, Stuck(writer)), |_| {});
         client.write_all(b"this is no HTTP/2 at all").await.expect("it reads");
         let ended = tokio::time::timeout(Duration::from_secs(3600), world.server).await;
         ended.expect("it is not waited for").expect("no panic").expect_err("it was no HTTP/2");

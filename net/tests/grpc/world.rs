@@ -58,14 +58,16 @@ impl Script {
         }
     }
 
+    fn send(&self, stream: StreamId, message: impl Into<Bytes>, last: bool) -> Taken {
+        self.streams.reply(Reply::Message { stream, message: message.into().into(), last })
+    }
+
     fn flood(&mut self) {
         let Some(stream) = self.watch else { return };
         for _ in 0..10_000 {
             let message = Bytes::from(vec![7; 10 << 10]);
             self.flood_bytes += message.len();
-            if self.streams.reply(Reply::Message { stream, message: message.into(), last: false })
-                != Taken::Yes
-            {
+            if self.send(stream, message, false) != Taken::Yes {
                 return;
             }
         }
@@ -79,21 +81,8 @@ impl Services for Script {
             FromClient::Call(call) => {
                 let (stream, message) = (call.stream, call.message.clone());
                 match call.method {
-                    Method::Put => {
-                        self.streams.reply(Reply::Message {
-                            stream,
-                            message: message.into(),
-                            last: true,
-                        });
-                    }
-                    Method::Txn => {
-                        let message = Bytes::from(vec![0; message.len()]);
-                        self.streams.reply(Reply::Message {
-                            stream,
-                            message: message.into(),
-                            last: true,
-                        });
-                    }
+                    Method::Put => _ = self.send(stream, message, true),
+                    Method::Txn => _ = self.send(stream, vec![0; message.len()], true),
                     Method::Compact => {
                         let status =
                             GrpcStatus { code: Code::OutOfRange, message: "50% é".into() };
@@ -106,12 +95,7 @@ impl Services for Script {
                     Method::Range => self.held.push(stream),
                     Method::DeleteRange => {
                         for _ in 0..1000 {
-                            let message = Bytes::from(vec![7; 10 << 10]);
-                            self.streams.reply(Reply::Message {
-                                stream,
-                                message: message.into(),
-                                last: false,
-                            });
+                            self.send(stream, vec![7; 10 << 10], false);
                         }
                     }
                     _ => {}
@@ -123,11 +107,7 @@ impl Services for Script {
                     let status = GrpcStatus { code: Code::Ok, message: String::new() };
                     self.streams.reply(Reply::End { stream, status });
                 } else {
-                    self.streams.reply(Reply::Message {
-                        stream,
-                        message: message.into(),
-                        last: false,
-                    });
+                    self.send(stream, message, false);
                 }
             }
             FromClient::Writable { .. } => self.flood(),

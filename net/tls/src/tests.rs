@@ -33,6 +33,14 @@ impl Folder {
         Folder(folder.expect("a temporary folder can be made"))
     }
 
+    /// A folder with an authority in `ca.crt`, which has issued `a.crt` for the host `a`.
+    fn issued(name: &str) -> (Folder, Authority) {
+        let (folder, authority) = (Folder::new(name), Authority::new("ca"));
+        authority.write(&folder.path().join("ca.crt"));
+        authority.issue(folder.path(), "a", &["a"]);
+        (folder, authority)
+    }
+
     fn path(&self) -> &Path {
         self.0.path()
     }
@@ -100,9 +108,7 @@ fn a_rotation_takes_effect_when_certificate_and_key_are_complete() {
 /// Simulates a failed read of changed files, which then do not change again.
 #[test]
 fn files_are_read_again_after_a_transient_error() {
-    let (folder, authority) = (Folder::new("passing"), Authority::new("ca"));
-    authority.write(&folder.path().join("ca.crt"));
-    authority.issue(folder.path(), "a", &["a"]);
+    let (folder, authority) = Folder::issued("passing");
     let credentials = folder.open(folder.options()).expect("the files are good");
     let (new, new_key) = authority.make("a", &["a"], 8);
     folder.write("a.crt", new);
@@ -222,8 +228,7 @@ fn all_lists_of_revoked_certificates_in_a_file_count() {
 /// The presented certificate is itself a trusted CA, like those from `openssl req -x509`.
 #[test]
 fn a_trusted_certificate_can_be_presented_only_for_its_key_usages() {
-    let (folder, authority) = (Folder::new("purposes"), Authority::new("ca"));
-    authority.issue(folder.path(), "a", &["a"]);
+    let (folder, authority) = Folder::issued("purposes");
     let files = authority.issue(folder.path(), "own", &["own"]);
     let peers = TlsOptions { side: Side::Peers, ..folder.options() };
     let own = Some(KeyFiles { certificate: files.certificate, key: files.key });
@@ -251,9 +256,7 @@ fn a_trusted_certificate_can_be_presented_only_for_its_key_usages() {
 
 #[test]
 fn a_certificate_signed_by_a_trusted_non_authority_is_refused() {
-    let (folder, authority) = (Folder::new("nobody"), Authority::new("ca"));
-    authority.issue(folder.path(), "a", &["a"]);
-    authority.write(&folder.path().join("ca.crt"));
+    let (folder, authority) = Folder::issued("nobody");
     let [user, other] = [(); 2].map(|()| KeyPair::generate().expect("a key"));
     let params = CertificateParams::new(["user".to_owned()]).expect("this is a name");
     let own = params.self_signed(&user).expect("signs itself").pem();
@@ -306,8 +309,7 @@ fn the_end_of_the_certificates_is_that_of_their_authority_if_it_comes_first() {
 /// The authority expires while the process runs, without a change of its file.
 #[test]
 fn certificates_of_an_expired_authority_are_refused() {
-    let (folder, authority) = (Folder::new("ended"), Authority::new("ca"));
-    authority.issue(folder.path(), "a", &["a"]);
+    let (folder, authority) = Folder::issued("ended");
     let [signer, own] = [(); 2].map(|()| KeyPair::generate().expect("a key"));
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -373,9 +375,7 @@ fn pass(from: &mut Connection, to: &mut Connection) -> Result<(), String> {
 
 #[test]
 fn a_member_connects_only_to_members_with_an_allowed_name() {
-    let (folder, authority) = (Folder::new("allowed"), Authority::new("ca"));
-    authority.write(&folder.path().join("ca.crt"));
-    authority.issue(folder.path(), "a", &["a"]);
+    let (folder, authority) = Folder::issued("allowed");
     let b = authority.issue(folder.path(), "b", &["host"]);
     let a = TlsOptions { side: Side::Peers, ..folder.options() };
     let b = KeyFiles { certificate: b.certificate, key: b.key };
@@ -395,8 +395,7 @@ fn a_member_connects_only_to_members_with_an_allowed_name() {
 /// Compared with P-384, X25519 is faster, and saves most clients a round trip.
 #[test]
 fn keys_are_exchanged_with_ml_kem_or_x25519_if_the_client_can() {
-    let (folder, authority) = (Folder::new("groups"), Authority::new("ca"));
-    authority.issue(folder.path(), "a", &["a"]);
+    let (folder, authority) = Folder::issued("groups");
     let options = TlsOptions { trusted_ca: None, cert_auth: false, ..folder.options() };
     let credentials = folder.open(options).expect("the files are good");
     let mut roots = rustls::RootCertStore::empty();
