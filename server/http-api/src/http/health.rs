@@ -104,22 +104,15 @@ async fn health(probe: &impl Probe, query: &Query) -> Reply {
 }
 
 async fn health_result(probe: &impl Probe, query: &Query) -> Result<(), String> {
-    let excluded = |alarm: &AlarmKind| query.all("exclude").any(|name| name == alarm_name(*alarm));
+    let excluded = |alarm: &AlarmKind| query.all("exclude").any(|name| name == alarm.name());
     if let Some(alarm) = probe.alarms().into_iter().find(|alarm| !excluded(alarm)) {
-        return Err(format!("ALARM {}", alarm_name(alarm)));
+        return Err(format!("ALARM {}", alarm.name()));
     }
     let serializable = query.first("serializable") == Some("true");
     if !serializable && !probe.has_leader() {
         return Err("RAFT NO LEADER".into());
     }
     probe.range(serializable).await.map_err(|error| format!("RANGE ERROR:{error}"))
-}
-
-fn alarm_name(alarm: AlarmKind) -> &'static str {
-    match alarm {
-        AlarmKind::NoSpace => "NOSPACE",
-        AlarmKind::Corrupt => "CORRUPT",
-    }
 }
 
 async fn checks(

@@ -108,15 +108,6 @@ impl<T: AsyncRead + Unpin> Listen for Line<T> {
 #[derive(Clone)]
 pub struct HangUp(Rc<RefCell<dyn Listen>>);
 
-/// A listener that never reports an end, for a connection whose end is detected elsewhere.
-struct Endless;
-
-impl Listen for Endless {
-    fn poll_end(&mut self, _: &mut Context<'_>) -> Poll<()> {
-        Poll::Pending
-    }
-}
-
 /// The future completes when the client has gone, and is then replaced by `None`.
 impl Listen for Option<Sleep> {
     fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<()> {
@@ -137,7 +128,7 @@ impl HangUp {
 
     /// Never reports the client as gone. For a call that is dropped anyway when its client has gone.
     pub(crate) fn never() -> HangUp {
-        HangUp(Rc::new(RefCell::new(Endless)))
+        HangUp::when(std::future::pending())
     }
 
     /// Returns when the client has gone, or has said that it will send no more.

@@ -43,7 +43,15 @@ impl Stream for StreamingCall {
     type Item = Bytes;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
-        self.poll_line(cx)
+        let line = match self.first.take() {
+            Some(first) => Some(Ok(first)),
+            None => std::task::ready!(self.poll(cx)),
+        };
+        let before = if self.is_within_line { "\n" } else { "" };
+        let failed = |status| format!("{before}{}", last_line(&status)).into();
+        let line: Option<Bytes> = line.map(|line| line.unwrap_or_else(failed));
+        self.is_within_line = line.as_ref().is_some_and(|line| !line.ends_with(b"\n"));
+        Poll::Ready(line)
     }
 }
 
@@ -72,18 +80,6 @@ impl StreamingCall {
             self.run = None;
         }
         self.lines.poll_recv(cx)
-    }
-
-    pub(crate) fn poll_line(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
-        let line = match self.first.take() {
-            Some(first) => Some(Ok(first)),
-            None => std::task::ready!(self.poll(cx)),
-        };
-        let before = if self.is_within_line { "\n" } else { "" };
-        let failed = |status| format!("{before}{}", last_line(&status)).into();
-        let line: Option<Bytes> = line.map(|line| line.unwrap_or_else(failed));
-        self.is_within_line = line.as_ref().is_some_and(|line| !line.ends_with(b"\n"));
-        Poll::Ready(line)
     }
 }
 
