@@ -105,8 +105,7 @@ pub struct RaftMessage {
 pub enum Extension {
     /// In a heartbeat: the receiver has acknowledged this committed entry, and then lost it.
     LostEntry(Position),
-    /// In a proposal: only the leader of this term may accept it. etcd and members with a peer
-    /// protocol below 3 send no term.
+    /// In a proposal: only the leader of this term may accept it. An etcd sends no term.
     ProposalTerm(Term),
 }
 

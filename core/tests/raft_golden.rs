@@ -29,7 +29,7 @@
 //! full n1 on|off             whether n1's disk has no room for the log to grow
 //! cramp n1                   a snapshot fits on the disk of n1 only in place of its state
 //! fence n1 on|off            whether the folder of n1 is gone
-//! old n1                     n1 gets no messages about disks or health
+//! deaf n1                    n1 gets no messages about disks or health
 //! read n1                    a read index
 //! grant n1 ID TTL   revoke n1 ID   keepalive n1 ID   ttl n1 ID        leases
 //! transfer n1                n1 is asked to hand over its leadership

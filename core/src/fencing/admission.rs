@@ -344,8 +344,8 @@ mod tests {
         let mut old = member(4, 0, &[1, 4], &gone[..1]);
         old.own.known.births.insert(MemberId(1), 1);
         assert_eq!(one.objection(&introduction(&old)), Some(PeerRefusal::OtherHistory));
-        let protocol_4 = Introduction { standing: None, ..introduction(&old) };
-        assert_eq!(one.objection(&protocol_4), Some(PeerRefusal::Unknown));
+        let without_room = Introduction { standing: None, ..introduction(&old) };
+        assert_eq!(one.objection(&without_room), Some(PeerRefusal::Unknown));
         assert_eq!(one.objection(&introduction(&member(6, 0, &[1, 5, 6], &gone))), None);
         // A forced start by 0.1.0 may have left no marker in the state.
         let mut one = member(1, 0, &[1, 5], &gone[..1]);

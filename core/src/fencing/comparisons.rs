@@ -91,7 +91,7 @@ impl Fencing {
         let compared = self.comparisons.of(now, peer);
         if compared.run.replace(run).is_some_and(|before| before != run) {
             (compared.since, compared.may_retract) = (now, true);
-            // Reset the relation, unless a summary can clear it later. An older release sends none.
+            // Reset the relation, unless a summary can clear it later. A peer without a lineage sends none.
             if compared.has_keys.is_none() || !compared.relation.contradicts() {
                 compared.relation = Relation::Agrees;
                 (compared.has_keys, compared.committed) = Default::default();

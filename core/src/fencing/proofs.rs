@@ -43,7 +43,7 @@ impl Relation {
         let Some(lineage) = raft.lineage().filter(|_| !raft.is_installing()) else {
             return Relation::Agrees;
         };
-        // This check needs no fingerprints, so it also works for a peer of an older release.
+        // This check needs no fingerprints, so it also works for a message without a proof.
         let is_beyond = received.is_acknowledgement() && received.log.index > last.index;
         if !is_possible(received) || is_beyond && leads && received.term == last.term {
             return Relation::Contradicts(received.lost_entry().unwrap_or(received.log).index);

@@ -2,7 +2,7 @@
 //!
 //! Law: a voter counts as connected in a log line only if messages travel both ways.
 //!
-//! Worked example: n3 stands behind a firewall, and its peers are of an earlier release. n3 has dialled both.
+//! Worked example: n3 stands behind a firewall, and may be a clone. It has dialled both peers.
 //! It logs that 1 of 3 voters are connected, and that n1 and n2 cannot dial it.
 
 use std::collections::BTreeMap;

@@ -16,9 +16,9 @@ pub struct Standing {
     pub history: Option<History>,
     /// The members in its applied state.
     pub members: Vec<ListedMember>,
-    /// How much the sender has committed, if it has said so.
+    /// How much the sender has committed. `None` in the roll call before a forced start.
     pub contents: Option<Contents>,
-    /// Whether it may be a clone (`fencing/placement.rs`), if it has said so.
+    /// Whether it may be a clone (`fencing/placement.rs`). `None` in that roll call, too.
     pub may_be_clone: Option<bool>,
 }
 

@@ -16,8 +16,7 @@ use crate::store::{Table, View};
 pub(crate) const PROGRESS_KEY: &[u8] = b"compaction";
 
 /// The revision below which this member's physical compaction has removed all tombstones. An engine
-/// may remove unreadable records only below it. The reason: members before peer protocol 4 find
-/// tombstones by their records, and may get this state as a snapshot.
+/// removes unreadable records only below it.
 pub fn compaction_cursor(view: &dyn View) -> RevSub {
     let row = view.table(Table::Meta, PROGRESS_KEY);
     row.as_deref().and_then(cursor_of).unwrap_or_default()

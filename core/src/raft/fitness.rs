@@ -16,7 +16,7 @@
 //!     send them again for each answer to a heartbeat, and each linearizable read causes a heartbeat.
 //!
 //! Worked example: n3 is fenced, and answers nothing. After its next report it no longer counts as
-//! working. A fenced member of an older release sends no report, and counts for one more election timeout.
+//! working.
 
 use std::collections::BTreeMap;
 

@@ -128,8 +128,8 @@ impl Raft {
         }
     }
 
-    /// Checks a heartbeat by the fields that [`Raft::add_lost_entry`] has added. A leader with a
-    /// peer protocol below 3 may leave them empty. Its commit index is then used unchecked.
+    /// Checks a heartbeat by the fields that [`Raft::add_lost_entry`] has added. A leader that is
+    /// an etcd leaves them empty. Its commit index is then used unchecked.
     pub(super) fn check_heartbeat(&mut self, heartbeat: &mut RaftMessage) {
         if heartbeat.term < self.term() {
             return;

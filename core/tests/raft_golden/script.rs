@@ -50,7 +50,7 @@ impl Script {
                 let slot = self.world()?.slots.get_mut(&member(rest.first())?);
                 slot.ok_or("no such member")?.disk.lacks_room = true;
             }
-            "old" => self.world()?.old = Some(member(rest.first())?),
+            "deaf" => self.world()?.deaf = Some(member(rest.first())?),
             "show" => return self.show(),
             "keys" => return self.keys(member(rest.first())?),
             "turn" => self.world()?.turns(member(rest.first())?, number(rest.get(1)).unwrap_or(1)),

@@ -72,8 +72,8 @@ pub(crate) struct World {
     pub force_new: Option<MemberId>,
     /// The member whose next start finds its state damaged.
     pub stateless: Option<MemberId>,
-    /// The member that acts as an older release: it gets no messages about full disks.
-    pub old: Option<MemberId>,
+    /// The member that gets no messages about disks or health.
+    pub deaf: Option<MemberId>,
     /// A script has made the data of the members differ.
     is_parted: bool,
     /// The members that identify as etcds in their handshake. They run the same core as the other members.
@@ -113,7 +113,7 @@ impl World {
             tells,
             force_new: None,
             stateless: None,
-            old: None,
+            deaf: None,
             is_parted: false,
             etcds: ids[(members - etcds) as usize..].to_vec(),
         };
@@ -400,7 +400,7 @@ impl World {
                 self.sync(id);
             }
             Effect::Send { to, message: Message::Space(_) | Message::Health(_) }
-                if self.old == Some(to) => {}
+                if self.deaf == Some(to) => {}
             Effect::Send { to, message } => {
                 if !self.is_cut(id, to) {
                     self.give(to, Input::Message { from: id, message });

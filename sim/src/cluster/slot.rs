@@ -114,7 +114,7 @@ pub(crate) struct Slot {
     pub stalls: Option<usize>,
     /// The duration of a pause that begins when it next asks others to confirm a read.
     pub pause_after_read: Option<Duration>,
-    /// Whether the member sends no repair messages, like a member of an older release.
+    /// Whether the member's repair messages are lost, which keeps a peer's damage unrepaired.
     pub withholds_repairs: bool,
     /// The term of a `TimeoutNow` message that the member has received since its last turn.
     pub ordered: Option<Term>,

@@ -9,8 +9,7 @@
 //!
 //! Laws:
 //!  1. A member withdraws only while a leader confirms that a majority serves without it. So a lone
-//!     member, or one that the majority needs, still accepts the deletes that free its disk. A
-//!     leader with a peer protocol below 10 confirms nothing.
+//!     member, or one that the majority needs, still accepts the deletes that free its disk.
 //!  2. A member needs no confirmation if it is fenced, was removed, or has discarded its state, because it
 //!     could serve nobody. The same holds in a cluster with an etcd (`takeover/yielding.rs`).
 //!  3. After its trouble has ended, a member stays withdrawn for [`CALM_TIMEOUTS`], and until it is

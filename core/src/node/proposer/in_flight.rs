@@ -16,7 +16,7 @@
 //! and is refused if the remaining members are too few for it. All requests keep their deadlines.
 //!
 //! A request times out if its command was lost and not kept (law 3). The limit is 256 MiB by
-//! default, and leaders with a peer protocol below 3 do not check terms. A request also times out
+//! default, and a leader that is an etcd does not check terms. A request also times out
 //! if its proposal is lost although the leader stays. A follower therefore keeps its queue while it has
 //! no connection to the leader.
 //!

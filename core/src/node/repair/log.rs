@@ -20,7 +20,7 @@
 //!     still count as possibly acknowledged.
 //!  5. The tail is lowered to a committed command that this run has proposed. A leader has appended
 //!     that command after all acknowledgements of earlier runs. This law needs no answer from the
-//!     leader, so it also works under a leader of an older release.
+//!     leader, so it also works if the leader's answers are lost.
 //!  6. While a request for entries is unanswered, the peer is asked only for the end of its log.
 //!     The request is repeated when such an answer shows that the entries were lost in transit
 //!     ([`LossProbe`]).

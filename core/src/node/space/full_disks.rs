@@ -11,8 +11,7 @@
 //!     all entries. With the majority back, any leader clears the alarm of each member that does
 //!     not work. Such a member may be down, or too far behind to see its alarm.
 //!  3. A spared leader hands over to a voter with room. If nobody takes over, it raises its alarm.
-//!  4. A leader with a peer protocol below 8 does not answer reports. A full voter then accepts all
-//!     entries, and raises its own alarm. A learner's disk never causes an alarm.
+//!  4. A learner's disk never causes an alarm.
 //!  5. In a cluster with an etcd, a full member is always spared (`node/takeover/yielding.rs`). An
 //!     etcd with a full disk exits, and raises no alarm either.
 //!
@@ -40,10 +39,6 @@ use crate::node::proposer::Proposer;
 use crate::raft::Raft;
 use crate::time::Instant;
 
-/// Election timeouts after which a member assumes that its leader does not answer full-disk reports
-/// (law 4). A follower notices a dead leader sooner.
-const ANSWER_TIMEOUTS: usize = 2;
-
 /// Election timeouts between two hand-over attempts, and the number of attempts before the alarm (law 3).
 const HAND_OVER_TIMEOUTS: u32 = 2;
 const HAND_OVER_ATTEMPTS: usize = 2;
@@ -58,7 +53,7 @@ enum Standing {
     Spared,
     /// The majority needs this member, so the leader raises the alarm.
     Needed,
-    /// This member raises the alarm itself.
+    /// This member leads, and raises the alarm itself.
     Raising,
 }
 
@@ -75,9 +70,8 @@ pub(in crate::node) struct FullDisks {
     standing: Standing,
     /// The `is_spared` value that was last reported in a [`Fact::Spared`].
     is_shown_as_spared: bool,
-    /// The leader that got the last report, and the number of reports since its last answer.
+    /// The leader that got the last report.
     reported_to: Option<MemberId>,
-    unanswered: usize,
     /// When a leader with a full disk last tried to hand over, and the number of its attempts.
     hand_over: Option<(Instant, usize)>,
     reports: BTreeMap<MemberId, Report>,
@@ -165,7 +159,7 @@ impl FullDiskHandler<'_> {
         } else if is_full
             && (disks.reported_to != self.raft.leader() || disks.reported_to.is_none())
         {
-            (disks.standing, disks.unanswered, disks.hand_over) = (Standing::Undecided, 0, None);
+            (disks.standing, disks.hand_over) = (Standing::Undecided, None);
             self.report_full_disk(out);
         }
     }
@@ -186,7 +180,7 @@ impl FullDiskHandler<'_> {
             }
             SpaceNote::Full { clear_below_bytes } if self.raft.matched(from).is_some() => {
                 disks.reports.insert(from, Report { at: now, clear_below_bytes });
-                // A member with a peer protocol below 10 reports its trouble only by this message.
+                // The answer must not count the sender, whose health report may arrive later.
                 self.raft.set_trouble(from, trouble.or(Some(Trouble::DiskFull)));
                 let is_spared = self.is_beside_etcd || self.is_majority(&self.voters_with_room());
                 out.send(
@@ -195,7 +189,6 @@ impl FullDiskHandler<'_> {
                 );
             }
             SpaceNote::Spared | SpaceNote::Needed if disks.reported_to == Some(from) => {
-                disks.unanswered = 0;
                 let is_spared = note == SpaceNote::Spared;
                 self.set_standing(if is_spared { Standing::Spared } else { Standing::Needed }, out);
             }
@@ -210,17 +203,10 @@ impl FullDiskHandler<'_> {
         let clear_below_bytes = super::clear_below_bytes(self.quota, &self.config.limits);
         let disks = &mut self.space.full_disks;
         if disks.reported_to != self.raft.leader() {
-            (disks.standing, disks.unanswered) = (Standing::Undecided, 0);
+            disks.standing = Standing::Undecided;
         }
         disks.reported_to = self.raft.leader();
         let Some(leader) = disks.reported_to else { return };
-        disks.unanswered += 1;
-        let is_unanswered =
-            disks.unanswered > ANSWER_TIMEOUTS * self.config.limits.election_ticks();
-        if is_unanswered {
-            let is_learner = self.raft.role() == Role::Learner;
-            self.set_standing(if is_learner { Standing::Spared } else { Standing::Raising }, out);
-        }
         out.send(leader, Message::Space(SpaceNote::Full { clear_below_bytes }));
     }
 

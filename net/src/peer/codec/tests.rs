@@ -307,7 +307,7 @@ fn append(log: Position, at: Position) -> Message {
 }
 
 #[test]
-fn extensions_have_the_bytes_of_protocol_3() {
+fn extensions_travel_in_unused_fields() {
     let (lost, term) =
         (Extension::LostEntry(Position::new(9, 4)), Extension::ProposalTerm(Term(5)));
     // From, to, term, the log's term and index, the commit index and its term.

@@ -10,7 +10,7 @@
 //! Laws:
 //!  1. The leader permits the discard only if a majority of the voters, not counting that member,
 //!     confirm that they have an intact state that includes the member's. Each of them compares the
-//!     log fingerprints. A member with a peer protocol below 10 confirms nothing.
+//!     log fingerprints.
 //!  2. At most one member lacks its state at a time. The leader checks this by the members' reports, and
 //!     by its own last permission. A member that asks to discard confirms nothing for another member.
 //!  3. A member does not ask, confirm or permit while it knows of a broken assumption, differing
