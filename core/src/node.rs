@@ -53,7 +53,7 @@ use crate::entry::{Entry, EntryKind, codec};
 use crate::fencing::Fencing;
 use crate::fencing::disputes::{Disputes, Verdict};
 pub use crate::fencing::disputes::{
-    is_old_copy, is_rebirth, is_removal, left_behind, old_copy, reborn, removed,
+    is_old_copy, is_rebirth, is_removal, old_copy, reborn, removed,
 };
 use crate::id::{Incarnation, Index, MemberId, Position, RequestId};
 use crate::limits::Limits;

@@ -613,7 +613,7 @@ fn left_out(member: MemberId) -> Fault {
 }
 
 /// The fault that halts a member if the other voters have another history.
-pub fn left_behind(member: MemberId) -> Fault {
+fn left_behind(member: MemberId) -> Fault {
     let cause = "either they were restored or founded anew without this member, or only this member was \
                  restored. Nothing was changed, and the others go on. If they have lost their data, this \
                  member may have the last copy";

@@ -27,10 +27,12 @@ pub enum Input {
         from: MemberId,
         message: Message,
     },
+    /// A connection to a peer has opened, and its handshake was checked.
     Connected {
         peer: MemberId,
         hello: PeerHello,
     },
+    /// The connection over which this member sends to a peer is closed.
     Disconnected {
         peer: MemberId,
     },

@@ -25,15 +25,14 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_core::api::membership::PeerRefusal;
 use holdfast_core::api::status::Role;
 use holdfast_core::id::{Incarnation, MemberId, Term};
 use holdfast_core::machine;
 use holdfast_core::message::repair::Repair;
 use holdfast_core::message::{Message, PeerHello, SnapshotMeta, Transfer};
+use holdfast_core::node::Node;
 use holdfast_core::node::input::Input;
 use holdfast_core::node::output::{Effect, Output};
-use holdfast_core::node::{self, Node};
 use holdfast_core::raft::duties::Duty;
 use holdfast_core::store::{Fault, Store};
 use holdfast_core::time::Instant;
@@ -157,7 +156,13 @@ impl Driver {
             self.step(now, input);
         }
         for input in inbox.drain(..) {
-            self.take(now, input)?;
+            match input {
+                DriverInput::Core(input) => self.take(now, input)?,
+                DriverInput::Tell { to, message } => {
+                    self.output.orders.push(DriverOrder::Send { to, message })
+                }
+                DriverInput::Completed(completion) => self.complete(now, completion)?,
+            }
         }
         if now >= self.next_retry {
             self.next_retry = now + RETRY;
@@ -264,41 +269,26 @@ impl Driver {
         self.node.step(now, input, &mut self.engine, &mut self.core_output);
     }
 
-    fn take(&mut self, now: Instant, input: DriverInput) -> Result<(), Fault> {
+    fn take(&mut self, now: Instant, input: Input) -> Result<(), Fault> {
         match input {
-            DriverInput::Request(request) => self.step(now, Input::Request(request)),
-            DriverInput::Message { from, message } => match self.senders.admit(from, message) {
+            Input::Message { from, message } => match self.senders.admit(from, message) {
                 Some(message) => self.receive(now, from, message)?,
                 None => self.output.warnings.extend(self.senders.warning(now, from)),
             },
-            DriverInput::Connected { peer, hello } => {
+            Input::Connected { peer, .. } => {
                 self.shipment_pauses.hurry_for(peer);
                 self.set_connected(peer, true);
-                self.step(now, Input::Connected { peer, hello })
+                self.step(now, input);
             }
-            DriverInput::Disconnected { peer } => {
+            Input::Disconnected { peer } => {
                 self.set_connected(peer, false);
-                self.step(now, Input::Disconnected { peer });
+                self.step(now, input);
             }
-            DriverInput::Routed { peer, route } => self.step(now, Input::Routed { peer, route }),
-            DriverInput::Ended { peer } => self.step(now, Input::Ended { peer }),
             // A snapshot's sender may no longer lead, so its chunks must not reset the election timer.
-            DriverInput::Arriving { peer } if self.engine.is_receiving() => {
+            Input::Arriving { peer } if self.engine.is_receiving() => {
                 self.engine.arriving(peer, &mut self.transfers);
             }
-            DriverInput::Arriving { peer } => self.step(now, Input::Arriving { peer }),
-            DriverInput::Tell { to, message } => {
-                self.output.orders.push(DriverOrder::Send { to, message });
-            }
-            DriverInput::Completed(completion) => self.complete(now, completion)?,
-            DriverInput::Met(told) => self.step(now, Input::Met(told)),
-            DriverInput::Refused { peer, why } => self.step(now, Input::Refused { peer, why }),
-            DriverInput::Expelled(PeerRefusal::OtherHistory) => {
-                return Err(node::left_behind(self.member));
-            }
-            DriverInput::Expelled(PeerRefusal::Removed) => self.step(now, Input::Removed),
-            DriverInput::Expelled(PeerRefusal::Reborn) => return Err(node::reborn(self.member)),
-            DriverInput::Expelled(PeerRefusal::Unknown | PeerRefusal::Twin) => {} // neither refusal is permanent
+            input => self.step(now, input),
         }
         Ok(())
     }

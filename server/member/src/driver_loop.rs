@@ -40,7 +40,7 @@ use crate::telemetry::observer::{Observer, TurnTimes};
 type LogWrites = BTreeMap<Token, (Instant, u64)>;
 
 fn is_command(input: &DriverInput) -> bool {
-    matches!(input, DriverInput::Request(Request { ask: Ask::Propose(_), .. }))
+    matches!(input, DriverInput::Core(Input::Request(Request { ask: Ask::Propose(_), .. })))
 }
 
 /// The receivers of a turn's results: real in the server, simulated in the simulator. [`end_turn`]

@@ -42,6 +42,7 @@ use holdfast_core::fencing::admission::Admission;
 use holdfast_core::fencing::newcomer::Claim;
 use holdfast_core::id::{Incarnation, MemberId};
 use holdfast_core::message::{Message, PeerHello, Route, Transfer};
+use holdfast_core::node::input::Input;
 use holdfast_core::time::Instant;
 use holdfast_net::peer::{Link, LinkEvent, LocalPeer, Refusal, Role};
 use holdfast_net::runtime::Runtime;
@@ -284,7 +285,7 @@ impl Peers {
         self.admission.borrow_mut().set_reached(peer, Some(hello.incarnation));
         queue.connected.set(true);
         queue.last_run.set(Some(hello.incarnation));
-        self.tell(DriverInput::Connected { peer, hello });
+        self.tell(Input::Connected { peer, hello });
         self.report_route(peer, queue);
     }
 
@@ -301,7 +302,7 @@ impl Peers {
         queue.is_shared.set(false);
         self.set_active(peer, queue, false);
         self.admission.borrow_mut().set_reached(peer, None);
-        self.tell(DriverInput::Disconnected { peer });
+        self.tell(Input::Disconnected { peer });
         self.report_route(peer, queue);
         true
     }
@@ -315,7 +316,7 @@ impl Peers {
             _ => Route::Usual,
         };
         if queue.route.replace(route) != route {
-            self.tell(DriverInput::Routed { peer, route });
+            self.tell(Input::Routed { peer, route });
         }
     }
 
@@ -472,7 +473,7 @@ impl Peers {
         if let Message::Transfer(transfer) = &message {
             self.count_received_transfer(runtime.now(), from, transfer);
         }
-        self.tell(DriverInput::Message { from, message });
+        self.tell(Input::Message { from, message });
     }
 
     fn count_received_transfer(&self, now: Instant, from: MemberId, transfer: &Transfer) {
@@ -490,8 +491,8 @@ impl Peers {
     }
 
     /// Passes an input to the next turn of the driver.
-    pub fn tell(&self, event: DriverInput) {
-        self.inbox.borrow_mut().push(event);
+    pub fn tell(&self, input: Input) {
+        self.inbox.borrow_mut().push(DriverInput::Core(input));
         (self.wake)();
     }
 }

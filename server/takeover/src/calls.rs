@@ -20,11 +20,11 @@ use holdfast_core::id::{Index, MemberId, RequestId};
 use holdfast_core::message::{
     ChangeRefused, LeaseAnswer, LeaseAsk, LeaseOutcome, Message, RaftKind, RaftMessage,
 };
+use holdfast_core::node::input::Input;
 use holdfast_core::store::Cause;
 use holdfast_etcd_peer::invalid;
 use holdfast_etcd_peer::message::to_etcd;
 use holdfast_http::client::whole;
-use holdfast_member::driver::DriverInput;
 use holdfast_net::proto::etcdserverpb as pb;
 use http::{Method, StatusCode};
 use prost::Message as _;
@@ -113,7 +113,7 @@ fn ask(
             if permit.is_ok()
                 && let Some(message) = call(&takeover, &link).await
             {
-                takeover.tell(DriverInput::Message { from: link.client.peer, message });
+                takeover.tell(Input::Message { from: link.client.peer, message });
             }
             link.calls.borrow_mut().remove(&number);
         });

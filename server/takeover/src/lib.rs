@@ -55,7 +55,7 @@ use holdfast_http::client::whole;
 use holdfast_http::takeover::{EtcdProtocol, EtcdVisit};
 use holdfast_member::auth::Credential;
 use holdfast_member::config::MemberConfig;
-use holdfast_member::driver::{Driver, DriverInput};
+use holdfast_member::driver::Driver;
 use holdfast_member::identity::Hex;
 use holdfast_member::member::Member;
 use holdfast_member::peers::Peers;
@@ -219,9 +219,7 @@ impl Takeover {
             return;
         }
         match self.inbound.borrow_mut().translate(message, release) {
-            Ok(message) => {
-                self.tell(DriverInput::Message { from, message: Message::Raft(message) })
-            }
+            Ok(message) => self.tell(Input::Message { from, message: Message::Raft(message) }),
             Err(why) => self.warn(from, &why.text),
         }
     }
@@ -294,7 +292,7 @@ impl Takeover {
         self.data_dir.fixed_path().join(SCRATCH)
     }
 
-    fn tell(&self, input: DriverInput) {
+    fn tell(&self, input: Input) {
         self.peers.upgrade().inspect(|peers| peers.tell(input));
     }
 

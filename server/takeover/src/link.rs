@@ -19,8 +19,8 @@ use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-use holdfast_core::api::membership::PeerRefusal;
 use holdfast_core::id::MemberId;
+use holdfast_core::node::input::Input;
 use holdfast_core::store::Cause;
 use holdfast_core::takeover::Release;
 use holdfast_etcd_peer::message::hello_of_etcd;
@@ -28,7 +28,6 @@ use holdfast_etcd_peer::raftpb::{APPEND, Message};
 use holdfast_etcd_peer::steps::Program;
 use holdfast_etcd_peer::stream::{Kind, Reader};
 use holdfast_http::client::whole;
-use holdfast_member::driver::DriverInput;
 use holdfast_member::peers::log_activity;
 use http::{Method, StatusCode};
 use hyper::body::Incoming;
@@ -176,9 +175,7 @@ impl Link {
                 let is_ours = client::hex(answer.headers(), CLUSTER_ID)
                     == Some(takeover.config.boot.cluster.0);
                 match (answer.status(), client::release(answer.headers())) {
-                    (StatusCode::GONE, _) if is_ours => {
-                        takeover.tell(DriverInput::Expelled(PeerRefusal::Removed))
-                    }
+                    (StatusCode::GONE, _) if is_ours => takeover.tell(Input::Removed),
                     (StatusCode::OK, Ok(release)) => {
                         self.set_connected(&takeover, kind, true);
                         if let Err(why) =
@@ -227,8 +224,8 @@ impl Link {
             self.is_connected.set(is_connected);
             log_activity(takeover.own(), peer, is_connected);
             takeover.tell(match is_connected {
-                true => DriverInput::Connected { peer, hello: hello_of_etcd() },
-                false => DriverInput::Disconnected { peer },
+                true => Input::Connected { peer, hello: hello_of_etcd() },
+                false => Input::Disconnected { peer },
             });
         }
     }

@@ -28,13 +28,13 @@ use futures_util::stream::{iter, poll_fn};
 use holdfast_core::id::MemberId;
 use holdfast_core::message::{Message, Transfer};
 use holdfast_core::mvcc::Budget;
+use holdfast_core::node::input::Input;
 use holdfast_core::store::{Cause, FaultKind, SystemError, View};
 use holdfast_core::takeover::Release;
 use holdfast_etcd_peer::stream::{Kind, Reader};
 use holdfast_etcd_peer::{invalid, raftpb};
 use holdfast_etcdfile::ReadAt;
 use holdfast_http::client::streamed;
-use holdfast_member::driver::DriverInput;
 use holdfast_member::identity::{self, Hex};
 use holdfast_member::takeover::{Imported, Shipment};
 use holdfast_net::runtime::Runtime;
@@ -246,9 +246,8 @@ async fn install(
     mut answers: mpsc::Receiver<Transfer>,
 ) -> Result<(), Cause> {
     let number = random()?;
-    let tell = |transfer| {
-        takeover.tell(DriverInput::Message { from, message: Message::Transfer(transfer) })
-    };
+    let tell =
+        |transfer| takeover.tell(Input::Message { from, message: Message::Transfer(transfer) });
     let is_installed = || takeover.state().mark().applied.index >= imported.at().index;
     let (mut heard, mut sent) = (Instant::now(), None);
     tell(imported.offer(number));

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_core::api::query::Query;
+use holdfast_core::node::input::Input;
 use holdfast_core::time::Instant;
 use holdfast_core::watch::{WatchRequest, WatchStreamId};
 use holdfast_member::auth::Credential;
@@ -56,7 +57,7 @@ impl Direct {
         }
         self.edge.flush(now, inbox);
         for event in &inbox[before..] {
-            if let DriverInput::Request(request) = event
+            if let DriverInput::Core(Input::Request(request)) = event
                 && let Some(call) = self.edge.asker(request.id).filter(|call| *call != OWN_CALL)
             {
                 requests.ops.insert(request.id, OpId(call.0 as usize));

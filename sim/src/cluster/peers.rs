@@ -8,6 +8,7 @@ use holdfast_core::fencing::standing::Introduction;
 use holdfast_core::id::MemberId;
 use holdfast_core::message::repair::Repair;
 use holdfast_core::message::{Message, PeerHello, RaftKind, RaftMessage, Transfer};
+use holdfast_core::node::input::Input;
 use holdfast_member::driver::DriverInput;
 use holdfast_net::peer::codec;
 
@@ -60,20 +61,25 @@ impl Cluster {
         });
         let refusals = [(a, b, of_b), (b, a, of_a)].map(|(at, peer, introduction)| {
             let why = self.members[at].admission.objection(&introduction);
-            self.hand_over(at, DriverInput::Met(introduction), cx);
+            self.hand_over(at, Input::Met(introduction), cx);
             why.map(|why| (at, peer, why))
         });
         for (at, peer, why) in refusals.into_iter().flatten() {
             if why != PeerRefusal::Unknown {
                 self.members[peer].admission.refused_by(member_id(at));
-                self.hand_over(peer, DriverInput::Refused { peer: member_id(at), why }, cx);
+                self.hand_over(peer, Input::Refused { peer: member_id(at), why }, cx);
             }
         }
         refusals == [None, None]
     }
 
-    pub(crate) fn hand_over(&mut self, member: usize, input: DriverInput, cx: &mut Context) {
-        self.members[member].process.as_mut().expect("it is up").inbox.push(input);
+    pub(crate) fn hand_over(&mut self, member: usize, input: Input, cx: &mut Context) {
+        self.members[member]
+            .process
+            .as_mut()
+            .expect("it is up")
+            .inbox
+            .push(DriverInput::Core(input));
         self.wake_soon(member, cx);
     }
 
@@ -99,7 +105,7 @@ impl Cluster {
         let slot = &mut self.members[at];
         let Some(process) = &mut slot.process else { return };
         slot.greeted.insert(peer, (connection, process.driver.node().durable_last().index.0 == 0));
-        process.inbox.push(DriverInput::Connected { peer: member_id(peer), hello });
+        process.inbox.push(DriverInput::Core(Input::Connected { peer: member_id(peer), hello }));
         self.wake_soon(at, cx);
     }
 
@@ -110,7 +116,7 @@ impl Cluster {
         let slot = &mut self.members[at];
         slot.greeted.remove(&peer);
         let Some(process) = &mut slot.process else { return };
-        process.inbox.push(DriverInput::Disconnected { peer: member_id(peer) });
+        process.inbox.push(DriverInput::Core(Input::Disconnected { peer: member_id(peer) }));
         self.wake_soon(at, cx);
         let delay = Duration::from_micros(100 + cx.chance.below(5_000));
         cx.after(delay, Event::DialLost { at, peer });
@@ -123,7 +129,7 @@ impl Cluster {
         let has_ended = slot.process.is_none() && slot.has_power && !self.network.is_cut(at, peer);
         let is_refused = has_ended || cx.chance.below(20) == 0;
         if let Some(process) = self.members[at].process.as_mut().filter(|_| is_refused) {
-            process.inbox.push(DriverInput::Ended { peer: member_id(peer) });
+            process.inbox.push(DriverInput::Core(Input::Ended { peer: member_id(peer) }));
             self.wake_soon(at, cx);
         }
     }
@@ -238,7 +244,7 @@ impl Cluster {
     ) {
         let is_open = self.network.connection(from, to).number == connection;
         if is_open && self.members[to].process.is_some() {
-            self.hand_over(to, DriverInput::Arriving { peer: member_id(from) }, cx);
+            self.hand_over(to, Input::Arriving { peer: member_id(from) }, cx);
         }
     }
 
@@ -290,7 +296,7 @@ impl Cluster {
         let slot = &mut self.members[to];
         let Some(process) = slot.process.as_mut() else { return };
         let chunk = matches!(&message, Message::Transfer(Transfer::Chunk { .. }));
-        process.inbox.push(DriverInput::Message { from: member_id(from), message });
+        process.inbox.push(DriverInput::Core(Input::Message { from: member_id(from), message }));
         if chunk {
             self.last_chunk = Some(cx.now());
             slot.chunks += 1;

@@ -13,6 +13,7 @@ use holdfast_core::entry::command::Command;
 use holdfast_core::entry::{Entry, EntryKind, codec};
 use holdfast_core::id::{ClusterId, Incarnation, LeaseId, Position, RequestId, Term};
 use holdfast_core::message::{Message, PeerHello, RaftKind, RaftMessage};
+use holdfast_core::node::input::Input;
 use holdfast_member::driver::DriverInput;
 use holdfast_net::peer::link::{Link, LinkEvent, LinkOptions, LocalPeer, Role};
 
@@ -57,7 +58,7 @@ pub(super) fn connect_foreign_member(
     };
     for event in heard {
         if let LinkEvent::Message(message) = event {
-            process.inbox.push(DriverInput::Message { from: peer, message });
+            process.inbox.push(DriverInput::Core(Input::Message { from: peer, message }));
         }
     }
     cluster.wake_soon(at, cx);

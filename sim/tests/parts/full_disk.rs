@@ -19,6 +19,7 @@ use holdfast_core::api::response;
 use holdfast_core::api::response::Response;
 use holdfast_core::id::{ClusterId, Incarnation, LeaseId, MemberId, RequestId};
 use holdfast_core::limits::Limits;
+use holdfast_core::node::input::Input;
 use holdfast_core::store::View;
 use holdfast_core::support::rng::Rng;
 use holdfast_core::time::Instant;
@@ -123,12 +124,12 @@ impl Alone {
             sequence: self.asked,
         };
         let deadline = self.now + Duration::from_secs(7);
-        self.inbox.push(DriverInput::Request(Request {
+        self.inbox.push(DriverInput::Core(Input::Request(Request {
             id,
             identity: Identity::default(),
             ask,
             deadline,
-        }));
+        })));
         for _ in 0..1_000 {
             self.turn();
             if let Some(reply) = self.driver.output.replies.drain(..).find(|reply| reply.id == id) {

@@ -16,65 +16,29 @@
 //! [`crate::router`] delivers the results to the edges.
 
 use holdfast_core::api::auth::TokenChange;
-use holdfast_core::api::membership::{Membership, PeerRefusal};
+use holdfast_core::api::membership::Membership;
 use holdfast_core::api::rejection::Rejection;
-use holdfast_core::api::request::Request;
 use holdfast_core::api::response::{Event, Response};
 use holdfast_core::api::status::Status;
 use holdfast_core::entry::Entry;
-use holdfast_core::fencing::standing::Introduction;
 use holdfast_core::id::{MemberId, RequestId, Revision};
-use holdfast_core::message::{Message, PeerHello, Route};
+use holdfast_core::message::Message;
 use holdfast_core::node::fact::Fact;
+use holdfast_core::node::input::Input;
 use holdfast_storage::disk::{Completion, DiskOp, Token};
 use holdfast_storage::snapshot::Snapshot;
 
-/// An event that occurred since the last turn, and triggers the next one. The core's other inputs
-/// need no variant here: they go through [`Driver::step`](super::Driver::step).
+/// An event that occurred since the last turn, and triggers the next one.
 #[derive(Debug)]
 pub enum DriverInput {
-    Request(Request),
-    Message {
-        from: MemberId,
-        message: Message,
-    },
-    /// A connection to a peer has opened, and its handshake was checked.
-    Connected {
-        peer: MemberId,
-        hello: PeerHello,
-    },
-    /// The connection over which this member sends to a peer is closed.
-    Disconnected {
-        peer: MemberId,
-    },
-    /// The route of a peer's messages has changed. The new route applies to all later messages.
-    Routed {
-        peer: MemberId,
-        route: Route,
-    },
-    /// A peer's process has ended: its connections are closed, and reconnecting fails.
-    Ended {
-        peer: MemberId,
-    },
-    /// A long message from a peer is still arriving. The peer's later messages wait behind it.
-    Arriving {
-        peer: MemberId,
-    },
+    /// A request or an event of a peer. The driver keeps the messages that are for the storage engine.
+    Core(Input),
     /// A message from an edge of this member to a peer. It may be lost.
     Tell {
         to: MemberId,
         message: Message,
     },
     Completed(Completion),
-    /// A peer has introduced itself, whether this member has accepted it or not.
-    Met(Introduction),
-    /// A peer has refused this member. The core compares that with the answers of the other peers.
-    Refused {
-        peer: MemberId,
-        why: PeerRefusal,
-    },
-    /// The cluster refuses this member for good. The caller has already made sure of that.
-    Expelled(PeerRefusal),
 }
 
 #[derive(Debug)]

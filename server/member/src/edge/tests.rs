@@ -22,6 +22,7 @@ use holdfast_core::limits::Limits;
 use holdfast_core::machine::{self, Applied, Machine};
 use holdfast_core::message::SnapshotMeta;
 use holdfast_core::mvcc::Pairs;
+use holdfast_core::node::input::Input;
 use holdfast_core::store::View;
 use holdfast_core::support::answer_memory::AnswerMemory;
 use holdfast_core::watch::{HubOptions, WatchCreate, WatchRequest};
@@ -148,7 +149,7 @@ impl Rig {
 
     fn asked(&mut self) -> RequestId {
         match self.inbox.pop() {
-            Some(DriverInput::Request(request)) => request.id,
+            Some(DriverInput::Core(Input::Request(request))) => request.id,
             other => panic!("no request but {other:?}"),
         }
     }

@@ -22,6 +22,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use holdfast_core::id::MemberId;
+use holdfast_core::node::input::Input;
 use holdfast_core::time::Instant;
 use holdfast_net::peer::Role;
 use holdfast_net::runtime::Runtime;
@@ -30,7 +31,6 @@ use super::callers::Caller;
 use super::secure::Unreached;
 use super::talk::{End, Talk};
 use super::{Peers, Queue, RETRY};
-use crate::driver::DriverInput;
 
 /// The pauses in milliseconds before the first redials after a connection is lost. Several are
 /// needed, because an exiting process may accept connections for a moment longer.
@@ -124,7 +124,7 @@ impl<R: Runtime> Dialler<R> {
             self.peers.log_unreached(self.runtime.now(), self.peer, &self.queue, &self.error);
             let is_closed = why == Unreached::Refused && !self.queue.has_callers();
             if is_closed && self.lost.take_if(|lost| *lost == place).is_some() {
-                self.peers.tell(DriverInput::Ended { peer: self.peer });
+                self.peers.tell(Input::Ended { peer: self.peer });
             }
         }
         false
@@ -241,7 +241,7 @@ impl<R: Runtime> Dialler<R> {
         };
         let is_its_own = |caller: &Rc<Caller>| caller.hello.incarnation == before.hello.incarnation;
         if end == End::Closed && !self.queue.callers.borrow().iter().any(is_its_own) {
-            self.peers.tell(DriverInput::Ended { peer: self.peer });
+            self.peers.tell(Input::Ended { peer: self.peer });
         }
         next.filter(|_| !self.queue.gone.get())
     }

@@ -12,11 +12,11 @@
 
 use std::time::Duration;
 
+use holdfast_core::node::input::Input;
 use holdfast_core::time::Instant;
 use holdfast_net::peer::{Link, LinkEvent};
 
 use super::Peers;
-use crate::driver::DriverInput;
 
 /// The longest time without output while bytes arrive. It is twice the ping interval, so a fast
 /// connection carries no unsolicited pongs.
@@ -63,7 +63,7 @@ impl Pulse {
         };
         if now.since(*self.noticed.get_or_insert(now)) >= NOTICE_EVERY {
             self.noticed = Some(now);
-            peers.tell(DriverInput::Arriving { peer });
+            peers.tell(Input::Arriving { peer });
         }
     }
 }

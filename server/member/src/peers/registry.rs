@@ -21,6 +21,7 @@ use holdfast_core::fencing::admission::LogFacts;
 use holdfast_core::fencing::newcomer::Claim;
 use holdfast_core::fencing::standing::Introduction;
 use holdfast_core::id::MemberId;
+use holdfast_core::node::input::Input;
 use holdfast_net::peer::newcomer::Question;
 use holdfast_net::peer::{Link, LinkError, LinkOptions, MemberList, Refusal, Role};
 use holdfast_net::runtime::Runtime;
@@ -28,7 +29,6 @@ use holdfast_net::runtime::address::place_of;
 
 use super::dialler::Dialler;
 use super::{Peers, Places, Queue};
-use crate::driver::DriverInput;
 use crate::takeover::EtcdLinks;
 
 /// Maximum number of connected peers that the state does not list.
@@ -129,7 +129,7 @@ impl Peers {
     pub(super) fn objection(&self, link: &Link, peer: MemberId, birth: u64) -> Option<Refusal> {
         let told = Introduction { peer, birth, standing: link.peer_standing().cloned() };
         let objection = self.admission.borrow_mut().objection(&told);
-        self.tell(DriverInput::Met(told));
+        self.tell(Input::Met(told));
         objection.or(self.is_clone(link).then_some(PeerRefusal::Twin)).map(|why| match why {
             PeerRefusal::Unknown => Refusal::Unknown,
             PeerRefusal::Removed => Refusal::Removed,
@@ -174,12 +174,12 @@ impl Peers {
             LinkError::RefusedBy(Refusal::OtherBirth) => PeerRefusal::Reborn,
             LinkError::RefusedBy(Refusal::OtherHistory) => PeerRefusal::OtherHistory,
             LinkError::RefusedBy(Refusal::Twin { is_proven: true }) => {
-                return self.tell(DriverInput::Refused { peer, why: PeerRefusal::Twin });
+                return self.tell(Input::Refused { peer, why: PeerRefusal::Twin });
             }
             _ => return,
         };
         self.admission.borrow_mut().refused_by(peer);
-        self.tell(DriverInput::Refused { peer, why });
+        self.tell(Input::Refused { peer, why });
     }
 
     /// Records the URLs of a peer that has connected. Refuses an unknown peer that names no URL, or

@@ -114,12 +114,12 @@ fn seen(peers: &Peers) -> Vec<&'static str> {
     peers.collect(&mut inbox);
     inbox
         .iter()
-        .filter(|event| !matches!(event, DriverInput::Met(_) | DriverInput::Routed { .. }))
-        .map(|event| match event {
-            DriverInput::Connected { .. } => "connected",
-            DriverInput::Disconnected { .. } => "disconnected",
-            DriverInput::Ended { .. } => "ended",
-            _ => "other",
+        .filter_map(|event| match event {
+            DriverInput::Core(Input::Met(_) | Input::Routed { .. }) => None,
+            DriverInput::Core(Input::Connected { .. }) => Some("connected"),
+            DriverInput::Core(Input::Disconnected { .. }) => Some("disconnected"),
+            DriverInput::Core(Input::Ended { .. }) => Some("ended"),
+            _ => Some("other"),
         })
         .collect()
 }
@@ -497,7 +497,9 @@ fn the_core_learns_which_peer_has_refused_this_member_as_removed() {
         pipes.sleep(Duration::from_secs(1)).await;
         let mut inbox = Vec::new();
         one.collect(&mut inbox);
-        let [DriverInput::Refused { peer, why }] = inbox[..] else { panic!("{inbox:?}") };
+        let [DriverInput::Core(Input::Refused { peer, why })] = inbox[..] else {
+            panic!("{inbox:?}")
+        };
         assert_eq!((peer, why), (MemberId(2), PeerRefusal::Removed));
     });
 }

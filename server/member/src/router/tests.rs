@@ -18,6 +18,7 @@ use holdfast_core::inspector::CompactionHashes;
 use holdfast_core::limits::Limits;
 use holdfast_core::machine::{self, Applied, Machine};
 use holdfast_core::message::SnapshotMeta;
+use holdfast_core::node::input::Input;
 use holdfast_core::node::output::Reclaim;
 use holdfast_core::store::View;
 use holdfast_core::support::answer_memory::AnswerMemory;
@@ -145,7 +146,7 @@ impl Rig {
         let asked = CallQuery { call: StreamId(call), query, by: Credential::None };
         self.edges[edge].take_query(NOW, asked, Arrival::default(), &mut self.inbox);
         let requests = self.inbox.drain(..).map(|event| match event {
-            DriverInput::Request(request) => request,
+            DriverInput::Core(Input::Request(request)) => request,
             other => panic!("an edge only asks, not {other:?}"),
         });
         let ops = requests.map(|request| match request.ask {

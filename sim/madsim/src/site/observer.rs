@@ -15,6 +15,7 @@ use holdfast_core::id::{Incarnation, Index, MemberId, Revision, Term};
 use holdfast_core::machine;
 use holdfast_core::message::{Message, RaftKind};
 use holdfast_core::node::fact::Fact;
+use holdfast_core::node::input::Input;
 use holdfast_core::store::View;
 use holdfast_member::driver::{Driver, DriverInput, DriverOrder};
 use holdfast_member::telemetry::observer::Observer;
@@ -96,10 +97,10 @@ impl Observer for HistoryObserver {
         });
         for input in inbox {
             match input {
-                DriverInput::Connected { peer, hello } => {
+                DriverInput::Core(Input::Connected { peer, hello }) => {
                     self.note_connection(own, *peer, hello.incarnation);
                 }
-                DriverInput::Message { from, .. } => self.note_message(own, *from),
+                DriverInput::Core(Input::Message { from, .. }) => self.note_message(own, *from),
                 _ => {}
             }
         }

@@ -10,17 +10,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_core::api::membership::PeerRefusal;
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::id::MemberId;
 use holdfast_core::limits::Limits;
 use holdfast_core::message::{LeaseAnswer, LeaseAsk, Message, Transfer};
 use holdfast_core::mvcc::Budget;
 use holdfast_core::node::fact::Fact;
+use holdfast_core::node::input::Input;
 use holdfast_etcd_peer::entry::Flags;
 use holdfast_etcd_peer::message::{Inbound, hello_of_etcd, to_etcd};
 use holdfast_etcd_peer::raftpb;
-use holdfast_member::driver::DriverInput;
 use holdfast_member::takeover::{Imported, Shipment};
 use holdfast_storage::disk::MemoryDisk;
 use holdfast_storage::engine::{EngineIdentity, Import};
@@ -103,7 +102,7 @@ impl TakeOver {
     pub(super) fn expel(&mut self, member: usize) {
         let World { cluster, cx, .. } = &mut self.world;
         if !cluster[member].is_etcd {
-            return cluster.hand_over(member, DriverInput::Expelled(PeerRefusal::Removed), cx);
+            return cluster.hand_over(member, Input::Removed, cx);
         }
         cluster[member].over = true;
         self.stop_etcd(member, Duration::ZERO);
@@ -265,7 +264,7 @@ impl TakeOver {
     }
 
     fn tell_driver(&mut self, route: Route, message: Message) {
-        let input = DriverInput::Message { from: member_id(route.from), message };
+        let input = Input::Message { from: member_id(route.from), message };
         if self.world.cluster[route.to].process.is_some() {
             self.world.cluster.hand_over(route.to, input, &mut self.world.cx);
         }

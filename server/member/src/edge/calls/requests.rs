@@ -17,6 +17,7 @@ use holdfast_core::api::membership::MemberChange;
 use holdfast_core::api::query::Write;
 use holdfast_core::api::request::{Ask, Identity, Op, Request};
 use holdfast_core::id::{LeaseId, RequestId, Revision};
+use holdfast_core::node::input::Input;
 use holdfast_core::support::ascending::Ascending;
 use holdfast_core::support::rng::Rng;
 use holdfast_core::time::Instant;
@@ -149,7 +150,8 @@ impl Requests {
         let deadline = self.now + self.timeout;
         self.indexing += purpose.reads();
         self.open.push(self.last.sequence, OpenRequest { deadline, purpose });
-        inbox.push(DriverInput::Request(Request { id: self.last, identity, ask, deadline }));
+        let request = Request { id: self.last, identity, ask, deadline };
+        inbox.push(DriverInput::Core(Input::Request(request)));
     }
 
     /// Sends a request whose reply nobody waits for.

@@ -41,7 +41,7 @@ impl Rig {
     fn passed(&mut self) -> (Vec<u64>, Vec<RequestId>) {
         self.edge.flush(self.now, &mut self.inbox);
         let id = |input| match input {
-            DriverInput::Request(request) => request.id,
+            DriverInput::Core(Input::Request(request)) => request.id,
             other => panic!("no request but {other:?}"),
         };
         let ids: Vec<RequestId> = self.inbox.drain(..).map(id).collect();

@@ -19,6 +19,7 @@ use holdfast_core::inspector::CompactionHashes;
 use holdfast_core::limits::Limits;
 use holdfast_core::machine::{self, Applied, Machine};
 use holdfast_core::message::SnapshotMeta;
+use holdfast_core::node::input::Input;
 use holdfast_core::store::View;
 use holdfast_core::support::answer_memory::AnswerMemory;
 use holdfast_core::watch::{HubOptions, WatchCreate, WatchRequest};
@@ -157,7 +158,9 @@ impl Rig {
         self.edge.flush(self.now, &mut self.inbox);
         let (mut tokens, mut replies) = (Vec::new(), Vec::new());
         for event in std::mem::take(&mut self.inbox) {
-            let DriverInput::Request(Request { id, identity, ask, .. }) = event else { continue };
+            let DriverInput::Core(Input::Request(Request { id, identity, ask, .. })) = event else {
+                continue;
+            };
             let body = match ask {
                 Ask::Propose(op) => {
                     self.index += 1;
@@ -393,10 +396,10 @@ fn a_password_is_compared_again_when_users_have_changed() {
             let login = |event: &DriverInput| {
                 matches!(
                     event,
-                    DriverInput::Request(Request {
+                    DriverInput::Core(Input::Request(Request {
                         ask: Ask::Propose(Op::Auth(AuthOp::Authenticate { .. })),
                         ..
-                    })
+                    }))
                 )
             };
             if rig.inbox.iter().any(login) {
@@ -502,7 +505,7 @@ fn requests_are_handed_over_in_the_order_of_their_numbers() {
     rig.begin(&Credential::System, put("b", 0));
     rig.edge.flush(rig.now, &mut rig.inbox);
     let number = |event: &DriverInput| match event {
-        DriverInput::Request(request) => request.id.sequence,
+        DriverInput::Core(Input::Request(request)) => request.id.sequence,
         _ => panic!("nothing but requests is handed over"),
     };
     let numbers: Vec<u64> = rig.inbox.iter().map(number).collect();

@@ -63,7 +63,9 @@ impl Cluster {
                 for event in std::mem::take(&mut rig.inbox) {
                     match event {
                         DriverInput::Tell { to, message } => told.push((place, to, message)),
-                        DriverInput::Request(request) => accused.extend(rig.take(request)),
+                        DriverInput::Core(Input::Request(request)) => {
+                            accused.extend(rig.take(request))
+                        }
                         event => panic!("unexpected: {event:?}"),
                     }
                 }

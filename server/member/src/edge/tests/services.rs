@@ -44,7 +44,9 @@ fn awaits_second_renewal(rejection: Rejection) -> bool {
     }
     let mut inbox = Vec::new();
     services.collect(&mut inbox);
-    let [DriverInput::Request(first), _] = &inbox[..] else { panic!("two renewals are asked") };
+    let [DriverInput::Core(Input::Request(first)), _] = &inbox[..] else {
+        panic!("two renewals are asked")
+    };
     services.edge().replied(first.id, Err(rejection));
     services.deliver();
     services.method_of(stream).is_some()
@@ -140,7 +142,7 @@ fn long_requests_are_bounded_by_their_bytes_until_their_calls_end() {
         let mut inbox = Vec::new();
         services.collect(&mut inbox);
         for input in inbox {
-            let DriverInput::Request(request) = input else { continue };
+            let DriverInput::Core(Input::Request(request)) = input else { continue };
             services.edge().replied(request.id, Err(Rejection::Timeout));
         }
         services.deliver();

@@ -46,7 +46,9 @@ impl Scene {
     fn reply(&mut self, body: &Body) {
         let rig = &mut self.rig;
         for event in std::mem::take(&mut rig.inbox) {
-            let DriverInput::Request(request) = event else { panic!("no request but {event:?}") };
+            let DriverInput::Core(Input::Request(request)) = event else {
+                panic!("no request but {event:?}")
+            };
             let response = Response { revision: Revision(1), term: Term(1), body: body.clone() };
             rig.edge.replied(request.id, Ok(response));
         }
@@ -112,7 +114,8 @@ fn waits_for_its_login() -> Scene {
     let mut scene = asked(Query::Auth(add));
     scene.pass(Duration::from_secs(1));
     scene.flush();
-    let Some(DriverInput::Request(Request { ask: Ask::Propose(add), .. })) = scene.rig.inbox.pop()
+    let Some(DriverInput::Core(Input::Request(Request { ask: Ask::Propose(add), .. }))) =
+        scene.rig.inbox.pop()
     else {
         panic!("the user is not proposed")
     };

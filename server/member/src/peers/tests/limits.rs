@@ -150,9 +150,10 @@ fn a_message_that_takes_a_minute_keeps_its_connection() {
             assert_eq!(seen(&one), ["connected"], "{buffer_bytes}");
             let mut inbox = Vec::new();
             two.collect(&mut inbox);
-            let notices = inbox.iter().filter(|it| matches!(it, DriverInput::Arriving { .. }));
+            let notices =
+                inbox.iter().filter(|it| matches!(it, DriverInput::Core(Input::Arriving { .. })));
             assert!(notices.count() > 400);
-            assert!(inbox.iter().any(|it| matches!(it, DriverInput::Message { .. })));
+            assert!(inbox.iter().any(|it| matches!(it, DriverInput::Core(Input::Message { .. }))));
         });
     }
 }
