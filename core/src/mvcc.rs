@@ -30,7 +30,6 @@ pub mod preload;
 pub mod range;
 pub mod resolve;
 pub mod skipped;
-pub mod state_hash;
 mod version_search;
 
 use std::fmt;

@@ -33,6 +33,7 @@ mod golden {
     pub(crate) mod world;
 }
 mod runner;
+mod state_hash;
 
 use golden::world::World;
 

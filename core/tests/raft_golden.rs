@@ -76,6 +76,7 @@ mod raft_golden {
     pub(crate) mod world;
 }
 mod runner;
+mod state_hash;
 
 use raft_golden::script::Script;
 

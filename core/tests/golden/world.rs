@@ -15,12 +15,12 @@ use holdfast_core::machine::{self, Applied, LeaseChange, Machine};
 use holdfast_core::mvcc::memory_store::MemoryStore;
 use holdfast_core::mvcc::range::range;
 use holdfast_core::mvcc::resolve::{read_txn, resolve};
-use holdfast_core::mvcc::state_hash::state_hash;
 use holdfast_core::store::{Store, View};
 
 use crate::golden::auth;
 use crate::golden::parse::{self, Words};
 use crate::runner::Printed;
+use crate::state_hash::state_hash;
 
 pub(crate) struct World {
     machine: Machine,

@@ -14,5 +14,7 @@ mod models;
 #[path = "../naive/mod.rs"]
 mod naive;
 mod reads;
+#[path = "../state_hash/mod.rs"]
+mod state_hash;
 mod strategy;
 mod watch;

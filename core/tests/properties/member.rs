@@ -7,8 +7,9 @@ use holdfast_core::limits::Limits;
 use holdfast_core::machine::{Applied, Machine};
 use holdfast_core::mvcc::Budget;
 use holdfast_core::mvcc::memory_store::MemoryStore;
-use holdfast_core::mvcc::state_hash::state_hash;
 use holdfast_core::store::View;
+
+use crate::state_hash::state_hash;
 
 #[derive(Clone)]
 pub(crate) struct Member {

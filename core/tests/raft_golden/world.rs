@@ -18,7 +18,6 @@ use holdfast_core::machine;
 use holdfast_core::machine::takeover::MixedParts;
 use holdfast_core::message::{Message, PeerHello, SnapshotMeta};
 use holdfast_core::mvcc::memory_store::MemoryStore;
-use holdfast_core::mvcc::state_hash::state_hash;
 use holdfast_core::node::input::Input;
 use holdfast_core::node::output::{Effect, Output};
 use holdfast_core::node::repair::Losses;
@@ -30,6 +29,7 @@ use holdfast_core::time::Instant;
 
 use super::disk::{Disk, Saved, Ship};
 use super::show;
+use crate::state_hash::state_hash;
 
 const STEP: Duration = Duration::from_millis(10);
 /// Most turns of a member at one moment. If it needs more, the cluster never comes to rest.

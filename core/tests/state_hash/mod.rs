@@ -19,16 +19,13 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-
-use crate::api::key_range::{KeyRange, RangeEnd};
-use crate::fencing::lineage::LINEAGE_KEY;
-use crate::id::RevSub;
-use crate::mvcc::compaction_cursor::PROGRESS_KEY;
-use crate::mvcc::decode;
-use crate::store::{Fault, Row, Table, View};
+use holdfast_core::api::key_range::{KeyRange, RangeEnd};
+use holdfast_core::api::kv::KeyValue;
+use holdfast_core::id::RevSub;
+use holdfast_core::store::{Fault, Row, Table, View};
 
 /// The hash of the state, without its applied position.
-pub fn state_hash(view: &dyn View) -> Result<u64, Fault> {
+pub(crate) fn state_hash(view: &dyn View) -> Result<u64, Fault> {
     let mut hash = Hash::default();
     let mark = view.mark();
     hash.number(mark.revision.0 as u64);
@@ -53,7 +50,7 @@ pub fn state_hash(view: &dyn View) -> Result<u64, Fault> {
     for table in Table::ALL {
         hash.number(table as u64);
         view.table_scan(table, b"", &mut |key, value| {
-            if table != Table::Meta || ![PROGRESS_KEY, LINEAGE_KEY].contains(&key) {
+            if table != Table::Meta || !LOCAL_ROWS.contains(&key) {
                 hash.bytes(key);
                 hash.bytes(value);
             }
@@ -62,6 +59,9 @@ pub fn state_hash(view: &dyn View) -> Result<u64, Fault> {
     }
     Ok(hash.0)
 }
+
+/// The rows of the compaction cursor and of the log's fingerprints.
+const LOCAL_ROWS: [&[u8]; 2] = [b"compaction", b"lineage"];
 
 const SLICE_KEYS: usize = 1024;
 
@@ -81,7 +81,8 @@ fn hash_key(view: &dyn View, hash: &mut Hash, key: &[u8], row: &Row) -> Result<(
         let record = view.record(at)?;
         hash.change(at);
         hash.bytes(&record.kv);
-        let born = !record.tombstone && decode(&record)?.version == 1;
+        let born =
+            !record.tombstone && KeyValue::decode(&record.kv).expect("it is a pair").version == 1;
         match record.prev {
             // Stop at the compacted revision: below it only a live version is readable. The change
             // before a key's creation is a tombstone, so its record may be gone there.
