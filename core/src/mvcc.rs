@@ -134,8 +134,7 @@ mod tests {
         let (mut store, mut out) = (MemoryStore::default(), Applied::default());
         let mut machine = Machine::load(&Limits::default(), &store);
         let (key, value, lease) = ("a".into(), "b".into(), LeaseId::NONE);
-        let put =
-            Put { key, value, lease, prev_kv: false, ignore_value: false, ignore_lease: false };
+        let put = Put { key, value, lease, ..Put::default() };
         let put = Command::new(RequestId::default(), Identity::default(), Op::Put(put));
         for index in 1..=5 {
             machine.apply(Position::new(index, 1), &put, &mut store, &mut out).expect("no disk");

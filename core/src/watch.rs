@@ -60,7 +60,7 @@ pub enum WatchRequest {
     Progress,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WatchCreate {
     /// Its id; 0 lets the server choose.
     pub id: i64,

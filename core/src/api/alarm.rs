@@ -104,14 +104,7 @@ mod tests {
     use crate::id::{LeaseId, Revision};
 
     fn put(value: &'static str) -> Put {
-        Put {
-            key: "a".into(),
-            value: value.into(),
-            lease: LeaseId::NONE,
-            prev_kv: false,
-            ignore_value: false,
-            ignore_lease: false,
-        }
+        Put { key: "a".into(), value: value.into(), ..Put::default() }
     }
 
     fn delete() -> DeleteRange {

@@ -13,16 +13,17 @@
 use bytes::Bytes;
 
 /// A set of keys, as etcd's `key` and `range_end` pair describes it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyRange {
     /// First key. Not empty, except in a watch, where etcd reads an empty key as `"\0"`.
     pub start: Bytes,
     pub end: RangeEnd,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum RangeEnd {
     /// The range is the one key `start` (an empty `range_end`).
+    #[default]
     Single,
     /// Keys below this one. If it is not above `start` the range is empty, which is no error.
     Before(Bytes),

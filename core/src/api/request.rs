@@ -83,7 +83,7 @@ impl Range {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Put {
     /// Not empty.
     pub key: Bytes,
@@ -243,8 +243,7 @@ pub enum Op {
 #[cfg(test)]
 impl Op {
     pub(crate) fn put(key: &'static str, value: &'static str) -> Op {
-        let (key, value, lease) = (key.into(), value.into(), LeaseId::NONE);
-        Op::Put(Put { key, value, lease, prev_kv: false, ignore_value: false, ignore_lease: false })
+        Op::Put(Put { key: key.into(), value: value.into(), ..Put::default() })
     }
 }
 

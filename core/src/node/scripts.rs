@@ -28,7 +28,7 @@ use crate::api::response::Member;
 use crate::api::status::Role;
 use crate::entry::command::Command;
 use crate::entry::{Entry, HardState, codec};
-use crate::id::{Incarnation, Index, LeaseId, MemberId, Position, RequestId, Term, WalSeq};
+use crate::id::{Incarnation, Index, MemberId, Position, RequestId, Term, WalSeq};
 use crate::limits::Limits;
 use crate::machine;
 use crate::message::{RaftKind, RaftMessage, SnapshotMeta};
@@ -70,10 +70,7 @@ fn command(sequence: u64, word: &str) -> Result<Command, String> {
         (None, Some((key, value))) => Op::Put(Put {
             key: Bytes::copy_from_slice(key.as_bytes()),
             value: Bytes::copy_from_slice(value.as_bytes()),
-            lease: LeaseId::NONE,
-            prev_kv: false,
-            ignore_value: false,
-            ignore_lease: false,
+            ..Put::default()
         }),
         (None, None) => return Err(format!("`{word}` is no command of a client")),
     };

@@ -151,14 +151,7 @@ fn put(words: &mut Words<'_>) -> Parsed<Put> {
         "-" => Bytes::new(),
         value => text(value),
     };
-    let mut put = Put {
-        key,
-        value,
-        lease: LeaseId::NONE,
-        prev_kv: false,
-        ignore_value: false,
-        ignore_lease: false,
-    };
+    let mut put = Put { key, value, ..Put::default() };
     while let Some(word) = words.option() {
         match word.split_once('=') {
             Some(("lease", id)) => put.lease = LeaseId(number(id)?),

@@ -213,14 +213,7 @@ fn key_ranges() -> Vec<KeyRange> {
 }
 
 fn put(key: &'static str, lease: i64, prev_kv: bool) -> Put {
-    Put {
-        key: key.into(),
-        value: "v".into(),
-        lease: LeaseId(lease),
-        prev_kv,
-        ignore_value: false,
-        ignore_lease: false,
-    }
+    Put { key: key.into(), value: "v".into(), lease: LeaseId(lease), prev_kv, ..Put::default() }
 }
 
 /// Single operations of every kind. Lease 1 has the key c, lease 2 has b and f, lease 3 has no key,

@@ -6,47 +6,24 @@
 use holdfast_core::api::alarm::AlarmOp;
 use holdfast_core::api::membership::{Started, Version};
 use holdfast_core::api::rejection::Rejection;
-use holdfast_core::api::request::{DeleteRange, Identity, KeyRange, LeaseNote, Op, Put};
-use holdfast_core::api::response::{AlarmKind, Member};
-use holdfast_core::entry::command::Command;
-use holdfast_core::id::{Index, LeaseId, MemberId, Position, RequestId, Revision};
+use holdfast_core::api::request::{DeleteRange, KeyRange, LeaseNote, Op, Put};
+use holdfast_core::api::response::{self, AlarmKind};
+use holdfast_core::id::{Index, LeaseId, MemberId, Revision};
 use holdfast_core::limits::Limits;
-use holdfast_core::machine::{self, Applied, Machine};
+use holdfast_core::machine;
 use holdfast_core::mvcc::Budget;
 use holdfast_core::mvcc::hash::{HashAll, HashKv, KvHash, hash_kv};
-use holdfast_core::mvcc::memory_store::MemoryStore;
 use holdfast_core::store::{Store, View};
 
-struct World {
-    machine: Machine,
-    store: MemoryStore,
-    index: u64,
-}
+use crate::member::Member;
 
-impl World {
-    fn new() -> World {
-        let store = MemoryStore::default();
-        World { machine: Machine::load(&Limits::default(), &store), store, index: 0 }
-    }
-
-    fn apply(&mut self, op: Op) {
-        self.index += 1;
-        let at = Position::new(self.index, 1);
-        let command = Command::new(RequestId::default(), Identity::default(), op);
-        let mut out = Applied::default();
-        self.machine.apply(at, &command, &mut self.store, &mut out).expect("memory works");
-        out.result.expect("is not refused");
+impl Member {
+    fn accept(&mut self, op: Op) {
+        self.apply(&op).result.expect("is not refused");
     }
 
     fn put(&mut self, key: String, value: String) {
-        self.apply(Op::Put(Put {
-            key: key.into(),
-            value: value.into(),
-            lease: LeaseId::NONE,
-            prev_kv: false,
-            ignore_value: false,
-            ignore_lease: false,
-        }));
+        self.accept(Op::Put(Put { key: key.into(), value: value.into(), ..Put::default() }));
     }
 
     /// etcd's `putKVs`: both ends are included.
@@ -62,7 +39,7 @@ impl World {
 
     fn delete_twenty(&mut self) {
         let keys = KeyRange::from_wire("k".into(), "l".into());
-        self.apply(Op::DeleteRange(DeleteRange { keys, prev_kv: false }));
+        self.accept(Op::DeleteRange(DeleteRange { keys, prev_kv: false }));
     }
 
     fn revision(&self) -> i64 {
@@ -70,7 +47,7 @@ impl World {
     }
 
     fn compact(&mut self, revision: i64) {
-        self.apply(Op::Compact { revision: Revision(revision) });
+        self.accept(Op::Compact { revision: Revision(revision) });
     }
 
     fn carry_out(&mut self) {
@@ -106,7 +83,7 @@ fn key(i: i64) -> &'static str {
 
 fn run(last: bool) -> Vec<(u32, i64, i64)> {
     const TOTAL: i64 = 1210;
-    let mut world = World::new();
+    let mut world = Member::new(Limits::default());
     let (mut found, mut at) = (Vec::new(), 0);
     while at < TOTAL {
         world.put_cycle(at, CYCLE);
@@ -175,7 +152,7 @@ fn hashes_of_the_newest_revision_equal_those_of_etcd() {
 /// etcd v3.7.1, server/storage/mvcc/hash_test.go, TestHashByRevAcrossPhysicalCompaction.
 #[test]
 fn a_hash_does_not_depend_on_the_physical_compaction() {
-    type Setup = fn(&mut World);
+    type Setup = fn(&mut Member);
     let deleted_at: Setup = |world| {
         world.put_twenty();
         world.delete_twenty();
@@ -192,10 +169,10 @@ fn a_hash_does_not_depend_on_the_physical_compaction() {
     let cases: [(Setup, Setup, u32, i64, i64); 3] = [
         (deleted_at, |_| (), 0x40a4_756d, 22, 22),
         (one_left, |_| (), 0x145a_cb52, 23, 23),
-        (twice, World::delete_twenty, 0x0480_3ce7, 41, 42),
+        (twice, Member::delete_twenty, 0x0480_3ce7, 41, 42),
     ];
     for (setup, then, hash, compacted, revision) in cases {
-        let mut world = World::new();
+        let mut world = Member::new(Limits::default());
         setup(&mut world);
         let at = world.revision();
         world.compact(at);
@@ -214,7 +191,7 @@ fn a_hash_does_not_depend_on_the_physical_compaction() {
 #[test]
 fn a_hash_searches_the_versions_of_a_key_once_and_within_each_steps_budget() {
     const STEP: usize = 100;
-    let mut world = World::new();
+    let mut world = Member::new(Limits::default());
     (0..3000).for_each(|i| world.put("k".into(), i.to_string()));
     world.compact(1500);
     let mut hash = HashKv::new(&world.store, 2000).expect("can be read");
@@ -235,13 +212,13 @@ fn a_hash_searches_the_versions_of_a_key_once_and_within_each_steps_budget() {
 
 #[test]
 fn hash_kv_refuses_unreadable_revisions_and_the_full_hash_covers_the_tables() {
-    let mut world = World::new();
+    let mut world = Member::new(Limits::default());
     world.put_twenty();
     world.compact(9);
     assert_eq!(HashKv::new(&world.store, 8).err(), Some(Rejection::Compacted));
     assert!(HashKv::new(&world.store, 9).is_ok());
     assert_eq!(HashKv::new(&world.store, 22).err(), Some(Rejection::FutureRevision));
-    let all = |world: &World, step: usize| {
+    let all = |world: &Member, step: usize| {
         let mut hash = HashAll::new(&world.store).expect("can be read");
         while !hash.step(&world.store, &mut Budget::new(step, 1 << 20)).expect("can be read") {}
         hash.finish()
@@ -250,24 +227,26 @@ fn hash_kv_refuses_unreadable_revisions_and_the_full_hash_covers_the_tables() {
     assert_eq!(before, all(&world, 2));
     world.carry_out();
     assert_eq!(before, all(&world, 1000), "physical work is no part of it");
-    world.apply(Op::LeaseGrant { id: LeaseId(7), ttl: 60 });
+    world.accept(Op::LeaseGrant { id: LeaseId(7), ttl: 60 });
     assert_ne!(before, all(&world, 1000));
 }
 
 /// Commands that members write into the log by themselves do not change the hash.
 #[test]
 fn the_hash_depends_only_on_what_clients_have_stored() {
-    let hash = |world: &World| {
+    let hash = |world: &Member| {
         let mut hash = HashAll::new(&world.store).expect("can be read");
         while !hash.step(&world.store, &mut Budget::unbounded()).expect("can be read") {}
         hash.finish()
     };
-    let mut store = MemoryStore::default();
-    store.absorb(&mut machine::genesis(&[Member { id: MemberId(1), ..Member::default() }]));
-    let machine = Machine::load(&Limits::default(), &store);
-    let mut world = World { machine, store, index: 0 };
+    let mut world = Member::new(Limits::default());
+    world.store.absorb(&mut machine::genesis(&[response::Member {
+        id: MemberId(1),
+        ..Default::default()
+    }]));
+    world.restart();
     world.put_twenty();
-    world.apply(Op::LeaseGrant { id: LeaseId(7), ttl: 600 });
+    world.accept(Op::LeaseGrant { id: LeaseId(7), ttl: 600 });
     let before = hash(&world);
     let version = Version { major: 3, minor: 7 };
     let note = LeaseNote { id: LeaseId(7), granted: Index(21), left: 300 };
@@ -285,14 +264,14 @@ fn the_hash_depends_only_on_what_clients_have_stored() {
         Op::Alarm(raise),
     ] {
         let shown = format!("{op:?}");
-        world.apply(op);
+        world.accept(op);
         assert_eq!(hash(&world), before, "after {shown}");
     }
     let mut left = Vec::new();
     machine::lease_rows(&world.store, &mut |row| left.push(row.left));
     assert_eq!(left, [Some(300)], "the note was taken");
-    let mut other = World::new();
-    other.apply(Op::LeaseGrant { id: LeaseId(7), ttl: 600 });
+    let mut other = Member::new(Limits::default());
+    other.accept(Op::LeaseGrant { id: LeaseId(7), ttl: 600 });
     other.put_twenty();
     assert_eq!(hash(&other), before, "the same data in another order of the log");
 }
@@ -302,7 +281,7 @@ fn the_hash_depends_only_on_what_clients_have_stored() {
 #[test]
 fn a_compactions_hash_equals_the_hash_at_its_revision_just_before_the_compaction() {
     for (last, deleted) in [(0, false), (20, false), (20, true)] {
-        let mut world = World::new();
+        let mut world = Member::new(Limits::default());
         world.put_twenty();
         world.compact(9);
         world.carry_out();

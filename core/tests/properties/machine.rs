@@ -316,8 +316,7 @@ fn rejection(error: ReadError) -> Rejection {
 #[test]
 fn a_compaction_deletes_outdated_samples_of_the_garbage_counter_in_several_slices() {
     let (mut member, mut whole) = (founded_member(), founded_member());
-    let (key, value, lease) = (Bytes::from("a"), vec![7; 5000].into(), LeaseId::NONE);
-    let put = Put { key, value, lease, prev_kv: false, ignore_value: false, ignore_lease: false };
+    let put = Put { key: "a".into(), value: vec![7; 5000].into(), ..Put::default() };
     for member in [&mut member, &mut whole] {
         (0..200).for_each(|_| drop(member.apply(&Op::Put(put.clone()))));
     }

@@ -17,7 +17,7 @@ use holdfast_core::api::request::{
     RangeEnd, SortOrder, SortTarget, Txn, TxnOp,
 };
 use holdfast_core::entry::command::Command;
-use holdfast_core::id::{LeaseId, Position, RequestId, RevSub, Revision};
+use holdfast_core::id::{Position, RequestId, RevSub, Revision};
 use holdfast_core::limits::Limits;
 use holdfast_core::machine::{Applied, Machine};
 use holdfast_core::mvcc::list_cache::ListCache;
@@ -141,7 +141,7 @@ impl World {
         let store = Watched::default();
         let mut world = World { machine: Machine::load(&Limits::default(), &store), store };
         for key in 0..keys {
-            world.apply(Op::Put(put(key))).expect("memory does not fail");
+            world.put(key);
         }
         world
     }
@@ -182,14 +182,7 @@ impl World {
 }
 
 fn put(key: usize) -> Put {
-    Put {
-        key: format!("{key:05}").into(),
-        value: Bytes::from_static(b"value"),
-        lease: LeaseId::NONE,
-        prev_kv: false,
-        ignore_value: false,
-        ignore_lease: false,
-    }
+    Put { key: format!("{key:05}").into(), value: Bytes::from_static(b"value"), ..Put::default() }
 }
 
 fn keys_of(answer: &RangeAnswer) -> Vec<Bytes> {
@@ -309,7 +302,7 @@ fn a_page_of_a_list_at_an_older_revision_reads_only_the_versions_of_its_own_keys
         let mut world = World::with_keys(keys);
         let revision = world.store.mark().revision.0;
         for key in (0..keys).cycle().take(5 * keys) {
-            world.apply(Op::Put(put(key))).expect("memory does not fail");
+            world.put(key);
         }
         world.cost(&Range { revision, limit: 10, ..all() }).1
     });
@@ -374,7 +367,7 @@ fn pairs_come_in_key_order_whatever_order_they_are_read_in() {
     const KEYS: usize = 20_011;
     let mut world = World::with_keys(0);
     for turn in 0..KEYS {
-        world.apply(Op::Put(put(turn * 7919 % KEYS))).expect("memory does not fail");
+        world.put(turn * 7919 % KEYS);
     }
     for order in [SortOrder::None, SortOrder::Descend] {
         let asked = Range { order, ..all() };
@@ -411,7 +404,7 @@ fn a_scan_that_continues_on_newer_views_keeps_its_revision() {
     let mut key = 0;
     while !scan.step(&world.store, &mut Budget::new(1, 1)).expect("readable") {
         key += 1;
-        world.apply(Op::Put(put(key * 7 % 40))).expect("memory does not fail");
+        world.put(key * 7 % 40);
     }
     assert_eq!(Ok(scan.into_answer()), expected);
 }
@@ -426,7 +419,7 @@ fn a_point_read_looks_at_one_row_and_keeps_its_revision_on_newer_views() {
         (scan, range(&world.store, &one(key), None))
     });
     for key in [7, 99] {
-        world.apply(Op::Put(put(key))).expect("memory does not fail");
+        world.put(key);
     }
     for (mut scan, expected) in begun {
         while !scan.step(&world.store, &mut Budget::new(1, 1)).expect("readable") {}
@@ -530,7 +523,7 @@ fn a_repeated_list_is_shared_and_never_stale() {
     let (before, again) = (read(&world, usize::MAX), read(&world, 100));
     let most = shared(&before, &again);
     assert!(most > before.0.len() / 2, "{most} of {} chunks are shared", before.0.len());
-    world.apply(Op::Put(put(1700))).expect("memory does not fail");
+    world.put(1700);
     let after = shared(&before, &read(&world, 100));
     assert!((most - 2..most).contains(&after), "only the piece of the key that has changed is new");
 }

@@ -284,11 +284,10 @@ fn watch_create() -> impl Strategy<Value = (WatchCreate, i8)> {
     (keys, flags, id, start).prop_map(|(keys, flags, id, start)| {
         let [progress_notify, no_put, no_delete, prev_kv, fragment] = flags;
         let (no_put, no_delete) = (no_put && no_delete, no_delete && !prev_kv);
-        let start_revision = 0;
         let create = WatchCreate {
             id,
             keys,
-            start: start_revision,
+            start: 0,
             progress_notify,
             no_put,
             no_delete,

@@ -32,20 +32,10 @@ impl Cluster {
         slot.node.as_ref().expect("nobody crashes here").status()
     }
 
-    fn others(&self, id: MemberId) -> Vec<MemberId> {
-        self.0.slots.keys().copied().filter(|other| *other != id).collect()
-    }
-
     /// A member is isolated when its links to all others are cut.
     fn is_isolated(&self, id: MemberId) -> bool {
-        let others = self.others(id);
+        let others = self.0.others(id);
         !others.is_empty() && others.iter().all(|other| self.0.is_cut(id, *other))
-    }
-
-    fn isolate(&mut self, id: MemberId) {
-        for other in self.others(id) {
-            self.0.cut(id, other);
-        }
     }
 
     fn leader(&self) -> MemberId {
@@ -57,7 +47,7 @@ impl Cluster {
     }
 
     fn follower(&self) -> MemberId {
-        let others = self.others(self.leader());
+        let others = self.0.others(self.leader());
         others.into_iter().find(|id| !self.is_isolated(*id)).expect("a cluster of several")
     }
 
@@ -73,23 +63,7 @@ impl Cluster {
     }
 
     fn put(&mut self, member: MemberId, key: &'static str) -> Result<Response, Rejection> {
-        self.put_value(member, key, "v".into())
-    }
-
-    fn put_value(
-        &mut self,
-        member: MemberId,
-        key: &'static str,
-        value: Bytes,
-    ) -> Result<Response, Rejection> {
-        let put = Put {
-            key: key.into(),
-            value,
-            lease: LeaseId::NONE,
-            prev_kv: false,
-            ignore_value: false,
-            ignore_lease: false,
-        };
+        let put = Put { key: key.into(), value: "v".into(), ..Put::default() };
         self.ask(member, Ask::Propose(Op::Put(put)))
     }
 }
@@ -131,7 +105,7 @@ fn a_followers_put_is_applied_everywhere_and_read_anywhere() {
 fn an_isolated_leader_confirms_no_read_and_its_successor_takes_writes() {
     let mut cluster = Cluster::new(3);
     let old = cluster.leader();
-    cluster.isolate(old);
+    cluster.0.isolate(old);
     cluster.0.run(Duration::from_secs(5));
     let new = cluster.leader();
     assert_ne!(new, old);
@@ -196,7 +170,7 @@ fn tell(world: &mut World, message: RaftMessage) {
 fn a_duplicate_read_index_request_confirms_no_later_reads() {
     let mut cluster = Cluster::new(3);
     let old = cluster.leader();
-    let [asker, other] = cluster.others(old)[..] else { panic!("there are three members") };
+    let [asker, other] = cluster.0.others(old)[..] else { panic!("there are three members") };
     let term = cluster.status(old).term;
     let context: Vec<u8> = [asker.0, 1, 999].iter().flat_map(|part| part.to_be_bytes()).collect();
     let context = Bytes::from(context);
@@ -207,7 +181,7 @@ fn a_duplicate_read_index_request_confirms_no_later_reads() {
     };
     tell(&mut cluster.0, ask.clone());
     cluster.0.run_until_idle();
-    cluster.isolate(old);
+    cluster.0.isolate(old);
     let read = cluster.0.ask(old, vec![Ask::ReadIndex])[0];
     tell(&mut cluster.0, ask);
     // A late answer to the first round: it was sent before the read arrived.
@@ -224,9 +198,9 @@ fn a_snapshot_is_shipped_in_the_term_that_its_sender_led() {
     let mut cluster = Cluster(World::new(3, limits, false));
     cluster.0.run(Duration::from_secs(5));
     let leader = cluster.leader();
-    let [behind, other] = cluster.others(leader)[..] else { panic!("there are three members") };
+    let [behind, other] = cluster.0.others(leader)[..] else { panic!("there are three members") };
     let term = cluster.status(leader).term;
-    cluster.isolate(behind);
+    cluster.0.isolate(behind);
     for key in ["a", "b", "c", "d", "e"] {
         cluster.put(leader, key).expect("two of three are enough");
     }

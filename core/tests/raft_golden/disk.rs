@@ -11,7 +11,7 @@ use holdfast_core::node::KeptLog;
 use holdfast_core::raft::Boot;
 
 /// A checkpoint or a staged snapshot: a state and its description.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct Saved {
     pub meta: SnapshotMeta,
     pub store: MemoryStore,
@@ -25,7 +25,7 @@ pub(crate) struct Ship {
     pub saved: Saved,
 }
 
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct Disk {
     pub checkpoint: Saved,
     hard_state: HardState,
@@ -48,24 +48,7 @@ pub(crate) struct Disk {
 
 impl Disk {
     pub(crate) fn new(checkpoint: Saved) -> Disk {
-        Disk {
-            checkpoint,
-            hard_state: HardState::default(),
-            entries: Vec::new(),
-            last_seq: WalSeq(0),
-            written: VecDeque::new(),
-            staged: BTreeMap::new(),
-            held_ships: Vec::new(),
-            held_install: None,
-            held_checkpoint: None,
-            hold_checkpoint: false,
-            fails_checkpoints: false,
-            hold_sync: false,
-            hold_ship: false,
-            hold_install: false,
-            lacks_room: false,
-            has_discarded_state: false,
-        }
+        Disk { checkpoint, ..Disk::default() }
     }
 
     pub(crate) fn write(&mut self, append: Append) {

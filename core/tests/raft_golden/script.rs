@@ -46,10 +46,7 @@ impl Script {
             "join" | "force" => self.join(name, rest)?,
             "members" => return self.members(member(rest.first())?),
             "stateless" => self.world()?.stateless = Some(member(rest.first())?),
-            "cramp" => {
-                let slot = self.world()?.slots.get_mut(&member(rest.first())?);
-                slot.ok_or("no such member")?.disk.lacks_room = true;
-            }
+            "cramp" => self.world()?.slot(member(rest.first())?)?.disk.lacks_room = true,
             "deaf" => self.world()?.deaf = Some(member(rest.first())?),
             "show" => return self.show(),
             "keys" => return self.keys(member(rest.first())?),
@@ -73,15 +70,11 @@ impl Script {
             }
             "pause" => {
                 let duration = duration(rest.get(1).ok_or("how long?")?)?;
-                let slot = self.world()?.slots.get_mut(&member(rest.first())?);
-                let slot = slot.ok_or("no such member")?;
+                let slot = self.world()?.slot(member(rest.first())?)?;
                 slot.now = slot.now + duration;
             }
             "elect" => self.elect(member(rest.first())?)?,
-            "idle" => {
-                let id = member(rest.first())?;
-                self.world()?.idle(id);
-            }
+            "idle" => self.world()?.idle(member(rest.first())?),
             "cut" | "heal" | "crash" | "refused" | "start" | "lose" | "copy" | "restore"
             | "full" | "expel" | "fence" => self.fault(name, rest)?,
             "hold" | "release" | "flush" | "fail" => self.hold(name, rest)?,
@@ -212,7 +205,7 @@ impl Script {
     }
 
     fn members(&mut self, id: MemberId) -> Printed {
-        let slot = self.world()?.slots.get(&id).ok_or("no such member")?;
+        let slot = self.world()?.slot(id)?;
         let known = machine::membership(&slot.store);
         let all: Vec<_> = known.members.values().cloned().collect();
         let mut line = show::membership(&all);
@@ -246,13 +239,7 @@ impl Script {
         let id = member(rest.first())?;
         match (name, rest.get(1)) {
             ("cut", Some(_)) => world.cut(id, member(rest.get(1))?),
-            ("cut", None) => {
-                for other in
-                    world.slots.keys().copied().filter(|other| *other != id).collect::<Vec<_>>()
-                {
-                    world.cut(id, other);
-                }
-            }
+            ("cut", None) => world.isolate(id),
             ("crash", _) => {
                 let lost = world.crash(id);
                 world.lines.insert(0, format!("{id} crashes, {lost} unsynced batches lost"));
@@ -268,17 +255,14 @@ impl Script {
                 world.run_until_idle();
             }
             ("copy", _) => {
-                let slot = world.slots.get_mut(&id).ok_or("no such member")?;
+                let slot = world.slot(id)?;
                 slot.copy = Some(slot.disk.clone());
             }
             ("restore", _) => {
-                let slot = world.slots.get_mut(&id).ok_or("no such member")?;
+                let slot = world.slot(id)?;
                 slot.disk = slot.copy.clone().ok_or("nothing was copied")?;
             }
-            ("lose", _) => {
-                let count = number(rest.get(1))? as usize;
-                world.slots.get_mut(&id).ok_or("no such member")?.disk.lose(count);
-            }
+            ("lose", _) => world.slot(id)?.disk.lose(number(rest.get(1))? as usize),
             _ => world.start(id),
         }
         Ok(())
@@ -287,7 +271,7 @@ impl Script {
     fn hold(&mut self, name: &str, rest: &[&str]) -> Result<(), String> {
         let id = member(rest.first())?;
         let world = self.world()?;
-        let disk = &mut world.slots.get_mut(&id).ok_or("no such member")?.disk;
+        let disk = &mut world.slot(id)?.disk;
         let hold = name == "hold";
         match (name, rest.get(1).copied()) {
             ("fail", Some("ship")) => {
@@ -297,7 +281,7 @@ impl Script {
             ("flush", None) => {
                 disk.hold_sync = false;
                 world.sync(id);
-                world.slots.get_mut(&id).ok_or("no such member")?.disk.hold_sync = true;
+                world.slot(id)?.disk.hold_sync = true;
             }
             ("hold" | "release", Some("sync")) => {
                 disk.hold_sync = hold;
@@ -323,9 +307,7 @@ impl Script {
             ("hold" | "release", Some("log")) => {
                 world.give(id, Input::EntriesNeeded { after: hold.then_some(Index(0)) });
             }
-            ("hold" | "release", Some("wake")) => {
-                world.slots.get_mut(&id).ok_or("no such member")?.hold_wake = hold;
-            }
+            ("hold" | "release", Some("wake")) => world.slot(id)?.hold_wake = hold,
             _ => return Err("what of it?".to_owned()),
         }
         world.run_until_idle();
@@ -347,7 +329,7 @@ impl Script {
 
     /// The published keys of a member.
     fn keys(&mut self, id: MemberId) -> Printed {
-        let slot = self.world()?.slots.get(&id).ok_or("no such member")?;
+        let slot = self.world()?.slot(id)?;
         let mut keys = Vec::new();
         let all = KeyRange { start: Default::default(), end: RangeEnd::Open };
         slot.published.scan(&all, &mut |key, row| {
@@ -360,7 +342,7 @@ impl Script {
     }
 
     fn log(&mut self, id: MemberId) -> Printed {
-        let slot = self.world()?.slots.get(&id).ok_or("no such member")?;
+        let slot = self.world()?.slot(id)?;
         let boot = slot.disk.boot();
         let lines = boot.entries.iter().map(|entry| show::entries(std::slice::from_ref(entry)));
         Ok(lines.collect())
@@ -439,9 +421,7 @@ fn put(pair: &str) -> Result<Ask, String> {
     Ok(Ask::Propose(Op::Put(Put {
         key: key.into(),
         value: value.into(),
-        lease: LeaseId::NONE,
-        prev_kv: false,
         ignore_value,
-        ignore_lease: false,
+        ..Put::default()
     })))
 }

@@ -35,6 +35,7 @@ const STEP: Duration = Duration::from_millis(10);
 /// Most turns of a member at one moment. If it needs more, the cluster never comes to rest.
 const ROUNDS_MAX: usize = 1000;
 
+#[derive(Default)]
 pub(crate) struct Slot {
     /// `None` after a crash.
     pub node: Option<Node>,
@@ -55,6 +56,7 @@ pub(crate) struct Slot {
 
 pub(crate) type Answer = (RequestId, Result<Response, Rejection>);
 
+#[derive(Default)]
 pub(crate) struct World {
     pub slots: BTreeMap<MemberId, Slot>,
     pub answers: Vec<Answer>,
@@ -102,20 +104,11 @@ impl World {
         let slots = ids.iter().map(|id| (*id, Slot::fresh(&genesis, Instant(0), id.0)));
         let mut world = World {
             slots: slots.collect(),
-            answers: Vec::new(),
-            trace: false,
-            lines: Vec::new(),
             limits,
-            cut: BTreeSet::new(),
-            leaders: BTreeMap::new(),
-            sequence: 0,
             genesis: genesis.clone(),
             tells,
-            force_new: None,
-            stateless: None,
-            deaf: None,
-            is_parted: false,
             etcds: ids[(members - etcds) as usize..].to_vec(),
+            ..World::default()
         };
         for id in ids {
             world.start(id);
@@ -234,7 +227,8 @@ impl World {
         slot.hold_wake = false;
         slot.inbox.clear();
         let lost = slot.disk.crash();
-        self.disconnected(id);
+        self.gone(id);
+        self.run_until_idle();
         lost
     }
 
@@ -243,6 +237,18 @@ impl World {
         self.give(a, Input::Disconnected { peer: b });
         self.give(b, Input::Disconnected { peer: a });
         self.run_until_idle();
+    }
+
+    pub(crate) fn isolate(&mut self, id: MemberId) {
+        self.others(id).into_iter().for_each(|other| self.cut(id, other));
+    }
+
+    pub(crate) fn others(&self, id: MemberId) -> Vec<MemberId> {
+        self.slots.keys().copied().filter(|other| *other != id).collect()
+    }
+
+    pub(crate) fn slot(&mut self, id: MemberId) -> Result<&mut Slot, &'static str> {
+        self.slots.get_mut(&id).ok_or("no such member")
     }
 
     pub(crate) fn heal(&mut self) {
@@ -323,11 +329,6 @@ impl World {
                 PeerHello { incarnation, last, birth, checks_terms: true, knows_raise: true };
             self.give(to, Input::Connected { peer: from, hello });
         }
-    }
-
-    fn disconnected(&mut self, gone: MemberId) {
-        self.gone(gone);
-        self.run_until_idle();
     }
 
     fn gone(&mut self, gone: MemberId) {
@@ -527,16 +528,12 @@ pub(crate) fn odd_entry(is_for_etcd: bool) -> bytes::Bytes {
 impl Slot {
     fn fresh(genesis: &Saved, now: Instant, birth: u64) -> Slot {
         Slot {
-            node: None,
             store: genesis.store.clone(),
             published: genesis.store.clone(),
-            hold_wake: false,
             disk: Disk::new(genesis.clone()),
-            copy: None,
             now,
-            run: 0,
-            inbox: VecDeque::new(),
             birth,
+            ..Slot::default()
         }
     }
 

@@ -52,7 +52,7 @@ mod repair_wait;
 mod slice;
 mod state;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod users_change;
 mod watches;
 mod work;

@@ -4,19 +4,13 @@ use super::*;
 use crate::api::membership::{MemberChange, Version};
 use crate::api::request::{Identity, Put, TakeoverOp};
 use crate::fencing::marker::{History, Marker};
-use crate::id::{Incarnation, LeaseId, MemberId, RequestId, Revision};
+use crate::id::{Incarnation, MemberId, RequestId, Revision};
 use crate::takeover::Release;
 
 fn put(key: &'static [u8], value: &'static [u8]) -> Command {
     let id = RequestId { member: MemberId(1), incarnation: Incarnation(2), sequence: 5 };
-    let put = Put {
-        key: Bytes::from_static(key),
-        value: Bytes::from_static(value),
-        lease: LeaseId::NONE,
-        prev_kv: false,
-        ignore_value: false,
-        ignore_lease: false,
-    };
+    let put =
+        Put { key: Bytes::from_static(key), value: Bytes::from_static(value), ..Put::default() };
     Command::new(id, Identity::default(), Op::Put(put))
 }
 

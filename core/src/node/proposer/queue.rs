@@ -249,17 +249,9 @@ fn with_room(commands: &[u8]) -> Vec<u8> {
 mod tests {
     use super::*;
     use crate::api::request::{Identity, Put};
-    use crate::id::LeaseId;
 
     fn put(sequence: u64, value_bytes: usize) -> Command {
-        let put = Put {
-            key: "k".into(),
-            value: vec![0; value_bytes].into(),
-            lease: LeaseId::NONE,
-            prev_kv: false,
-            ignore_value: false,
-            ignore_lease: false,
-        };
+        let put = Put { key: "k".into(), value: vec![0; value_bytes].into(), ..Put::default() };
         let id = RequestId { sequence, ..RequestId::default() };
         Command::new(id, Identity::default(), Op::Put(put))
     }

@@ -130,11 +130,8 @@ fn a_copy_lowers_its_tail_to_the_longest_log_only_if_all_voters_are_copies() {
     ] {
         let mut node = short_node(is_copy);
         for peer in copies.clone() {
-            node.repair_handler().receive(
-                MemberId(peer),
-                Repair::IsCopy { number: run },
-                &mut Output::default(),
-            );
+            let message = Repair::IsCopy { number: run };
+            node.repair_handler().receive(MemberId(peer), message, &mut Output::default());
         }
         for (peer, index) in [(2, 2), (3, longest)] {
             let last = Position::new(index, 1);
@@ -186,11 +183,8 @@ fn a_peer_is_asked_for_entries_again_only_if_it_answers_a_later_question_first()
             Some((from, next)) => {
                 let (from, next) = (from.map(Index), next.map(Index));
                 let answer = Box::new(LogAnswer { from, next, tail: TAIL, ..LogAnswer::default() });
-                node.repair_handler().receive(
-                    peer,
-                    Repair::Entries { number: 1, answer },
-                    &mut out,
-                );
+                let message = Repair::Entries { number: 1, answer };
+                node.repair_handler().receive(peer, message, &mut out);
             }
         }
         let asked = out.effects.iter().filter_map(|effect| match effect {

@@ -6,10 +6,9 @@ use std::time::Duration;
 use super::{config, leader};
 use crate::api::membership::{Advertised, PeerRefusal};
 use crate::api::response::Member;
-use crate::entry::HardState;
 use crate::fencing::advice::{self, Finding, Remedy};
 use crate::fencing::standing::{Contents, Introduction, Standing};
-use crate::id::{Index, MemberId, Position, Revision, Term, WalSeq};
+use crate::id::{Index, MemberId, Position, Revision, Term};
 use crate::machine::{self, Machine};
 use crate::message::repair::Repair;
 use crate::message::{Message, PeerHello, RaftKind, RaftMessage, Route, SnapshotMeta};
@@ -18,7 +17,6 @@ use crate::node::fact::Fact;
 use crate::node::input::Input;
 use crate::node::output::{Effect, Output};
 use crate::node::{Node, NodeConfig, Recovered};
-use crate::raft::Boot;
 use crate::store::{Batch, Mark, Store};
 use crate::time::Instant;
 
@@ -56,10 +54,8 @@ impl World {
         };
         store.absorb(&mut machine::genesis(&[1, 2, 3].map(member)));
         store.absorb(&mut Batch::new(Mark { applied: checkpoint.at, revision, ..Mark::EMPTY }));
-        let hard_state = HardState { term: Term(1), vote: None, commit: Index(1) };
-        let boot =
-            Boot { checkpoint, hard_state, entries: vec![], last_seq: WalSeq(0), force_new: false };
-        let node = Node::start(config, Recovered::intact(boot), &store, now).expect("it is valid");
+        let node = Node::start(config, Recovered::intact(super::boot(3)), &store, now)
+            .expect("it is valid");
         World { node, store, now }
     }
 

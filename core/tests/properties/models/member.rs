@@ -11,9 +11,7 @@ use holdfast_core::entry::{Entry, EntryKind, codec};
 use holdfast_core::fencing::admission::Admission;
 use holdfast_core::fencing::newcomer::{Claim, Listing};
 use holdfast_core::fencing::standing::Introduction;
-use holdfast_core::id::{
-    ClusterId, Incarnation, Index, LeaseId, MemberId, Position, RequestId, Term,
-};
+use holdfast_core::id::{ClusterId, Incarnation, Index, MemberId, Position, RequestId, Term};
 use holdfast_core::limits::Limits;
 use holdfast_core::machine;
 use holdfast_core::message::repair::Repair;
@@ -402,12 +400,5 @@ const KEYS_MAX: usize = 4;
 
 fn put(key: u8) -> Op {
     assert!((1..=KEYS_MAX).contains(&key.into()), "the budget has too many puts");
-    Op::Put(Put {
-        key: vec![key].into(),
-        value: "".into(),
-        lease: LeaseId::NONE,
-        prev_kv: false,
-        ignore_value: false,
-        ignore_lease: false,
-    })
+    Op::Put(Put { key: vec![key].into(), value: "".into(), ..Put::default() })
 }

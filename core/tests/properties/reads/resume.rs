@@ -9,11 +9,7 @@ use holdfast_core::watch::{Hub, HubOptions, WatchCreate, WatchRequest, WatchStre
 use super::{Watched, World, all, put};
 
 fn watch(keys: KeyRange, start: i64) -> WatchRequest {
-    let [progress_notify, no_put, no_delete, fragment] = [false; 4];
-    let (id, prev_kv) = (0, true);
-    let create =
-        WatchCreate { id, keys, start, prev_kv, progress_notify, no_put, no_delete, fragment };
-    WatchRequest::Create(create)
+    WatchRequest::Create(WatchCreate { keys, start, prev_kv: true, ..WatchCreate::default() })
 }
 
 const STREAM: WatchStreamId = WatchStreamId(1);

@@ -195,16 +195,9 @@ fn an_http_client_gets_status_400_and_the_error_quotes_its_request() {
 
 #[test]
 fn a_message_over_the_bound_is_not_sent() {
-    let mut dialer = Link::open(
-        Role::Dialer,
-        member(1, 1),
-        LinkOptions { frame_max: 100, ..LinkOptions::to(None) },
-    );
-    let mut acceptor = Link::open(
-        Role::Acceptor,
-        member(1, 2),
-        LinkOptions { frame_max: 100, ..LinkOptions::to(None) },
-    );
+    let options = LinkOptions { frame_max: 100, ..LinkOptions::to(None) };
+    let mut dialer = Link::open(Role::Dialer, member(1, 1), options.clone());
+    let mut acceptor = Link::open(Role::Acceptor, member(1, 2), options);
     exchange(&mut dialer, &mut acceptor, 4096);
     assert_eq!(dialer.send(&raft(RaftKind::Heartbeat, 1, 2)), Err(SendError::TooLarge));
     assert_eq!(dialer.output_len(), 0);

@@ -33,6 +33,7 @@ use super::*;
 use crate::auth::AuthOptions;
 
 mod admission;
+pub(crate) mod aids;
 mod auth;
 mod cold;
 mod compactions;
@@ -41,7 +42,7 @@ mod memory;
 mod services;
 mod states;
 
-const MEMBER: MemberId = MemberId(1);
+use aids::MEMBER;
 
 struct Rig {
     engine: Engine,
@@ -80,35 +81,11 @@ impl Rig {
         limits: Limits,
         hash_checks: HashChecks,
     ) -> Rig {
-        let member = voters[0];
-        let identity = EngineIdentity { cluster: ClusterId(1), member };
-        let all: Vec<Member> =
-            voters.iter().map(|id| Member { id: *id, ..Member::default() }).collect();
-        let genesis = machine::genesis(&all);
-        let meta =
-            SnapshotMeta { at: Position::default(), voters: voters.to_vec(), learners: Vec::new() };
         let sizes = Sizes { warming_misses: 10, ..Sizes::default() };
         let options = EngineOptions { sizes, ..EngineOptions::default() };
         let cache = options.cache.clone();
-        let mut engine = Engine::create(disk, identity, options, genesis, meta)
-            .expect("an empty disk takes an engine");
-        let config = EdgeConfig {
-            answers: AnswerMemory::new(limits.answer_bytes_max),
-            writes: WriteMemory::default(),
-            member_id: |_| MemberId(9),
-            member,
-            incarnation: Incarnation(1),
-            sequence_base: 0,
-            limits,
-            hub: HubOptions::default(),
-            seed: 1,
-            quota: 0,
-            auto_compaction: None,
-            hash_checks,
-            compaction_hashes: CompactionHashes::default(),
-            archive_failure: Default::default(),
-            auth: AuthOptions::default(),
-        };
+        let mut engine = aids::engine(disk, voters, options);
+        let config = EdgeConfig { member: voters[0], hash_checks, ..aids::config(limits) };
         let (events, inbox, now) = (Vec::new(), Vec::new(), Instant(1_000_000_000));
         let machine = Machine::load(&config.limits, &engine);
         let readers =
@@ -142,9 +119,20 @@ impl Rig {
     }
 
     fn ask(&mut self, call: u64, query: Query) {
+        self.take_query(call, query);
+        self.edge.flush(self.now, &mut self.inbox);
+    }
+
+    /// As [`Rig::ask`], before the end of the edge's turn.
+    fn take_query(&mut self, call: u64, query: Query) {
         let asked = CallQuery { call: StreamId(call), query, by: Credential::None };
         self.edge.take_query(self.now, asked, Arrival::default(), &mut self.inbox);
-        self.edge.flush(self.now, &mut self.inbox);
+    }
+
+    /// Answers the newest request in the inbox.
+    fn reply(&mut self, body: Body) {
+        let id = self.asked();
+        self.edge.replied(id, Ok(aids::response(body)));
     }
 
     fn asked(&mut self) -> RequestId {
@@ -189,16 +177,7 @@ impl Rig {
     }
 
     fn watch(&mut self, stream: u64, start: i64, prev_kv: bool) {
-        let create = WatchCreate {
-            id: 0,
-            keys: all(),
-            start,
-            progress_notify: false,
-            no_put: false,
-            no_delete: false,
-            prev_kv,
-            fragment: false,
-        };
+        let create = WatchCreate { keys: all(), start, prev_kv, ..WatchCreate::default() };
         let (hub, snapshot) = self.edge.watches();
         hub.open(WatchStreamId(stream), self.now);
         let request = WatchRequest::Create(create);
@@ -223,15 +202,12 @@ fn key(number: usize) -> Bytes {
     format!("{number:05}").into()
 }
 
+fn plain_put(number: usize) -> Put {
+    Put { key: key(number), value: "value".into(), ..Put::default() }
+}
+
 fn put(number: usize) -> Op {
-    Op::Put(Put {
-        key: key(number),
-        value: Bytes::from_static(b"value"),
-        lease: LeaseId::NONE,
-        prev_kv: false,
-        ignore_value: false,
-        ignore_lease: false,
-    })
+    Op::Put(plain_put(number))
 }
 
 fn all() -> KeyRange {
@@ -342,8 +318,7 @@ fn the_reads_of_a_transaction_are_spread_over_many_turns() {
     let txn = Txn { compares: vec![compare], success: reads.clone(), failure: Vec::new() };
     rig.ask(1, Query::Txn(txn.clone()));
     let mut writing = Txn { compares: Vec::new(), ..txn };
-    let Op::Put(own) = put(500) else { unreachable!() };
-    writing.success.insert(0, TxnOp::Put(own));
+    writing.success.insert(0, TxnOp::Put(plain_put(500)));
     rig.write(2, Query::Txn(writing.clone()), Op::Txn(writing));
     let found = rig.turn_until_idle();
     // The first transaction does 600 reads for its comparison and 600 for each list. The second one
@@ -367,15 +342,12 @@ fn leases_and_their_keys_are_listed_in_pieces() {
         rig.apply(Op::LeaseGrant { id: LeaseId(id), ttl: 60 });
     }
     for number in 0..100 {
-        let Op::Put(put) = put(number) else { unreachable!() };
-        rig.apply(Op::Put(Put { lease: LeaseId(7), ..put }));
+        rig.apply(Op::Put(Put { lease: LeaseId(7), ..plain_put(number) }));
     }
     rig.publish();
     rig.ask(1, Query::LeaseLeases);
     rig.ask(2, Query::LeaseTimeToLive { id: LeaseId(7), keys: true });
-    let id = rig.asked();
-    let body = Body::LeaseTimeToLive { ttl: 50, granted: 60, applied: Index(200) };
-    rig.edge.replied(id, Ok(Response { revision: Revision(1), term: Term(1), body }));
+    rig.reply(Body::LeaseTimeToLive { ttl: 50, granted: 60, applied: Index(200) });
     let mut found = rig.turn_until_idle();
     assert!(found[&1].0 >= 6 && found[&2].0 >= 6, "a hundred each, within 16 a turn");
     let AnswerBody::LeaseLeases(leases) = found.remove(&1).unwrap().1.body else { panic!() };
@@ -404,9 +376,7 @@ fn a_leader_lists_leases_in_the_order_that_its_clock_gives() {
         [(Some(by_clock.clone()), by_clock), (None, by_id), (Some(other_moment), newest_last)];
     for (told, expected) in cases {
         rig.ask(1, Query::LeaseLeases);
-        let id = rig.asked();
-        let body = Body::LeasesByTimeLeft(told);
-        rig.edge.replied(id, Ok(Response { revision: Revision(1), term: Term(1), body }));
+        rig.reply(Body::LeasesByTimeLeft(told));
         let (turns, answer) = rig.turn_until_idle().remove(&1).expect("it is answered");
         let AnswerBody::LeaseLeases(leases) = answer.body else { panic!("no list") };
         assert_eq!(leases, expected.iter().map(|id| lease_status(*id)).collect());
@@ -452,9 +422,7 @@ fn the_keys_of_a_lease_are_read_only_after_catching_up_with_the_leader() {
     let body = Body::LeaseTimeToLive { ttl: 50, granted: 60, applied: Index(3) };
     for call in [1, 2] {
         rig.ask(call, Query::LeaseTimeToLive { id, keys: true });
-        let request = rig.asked();
-        let body = body.clone();
-        rig.edge.replied(request, Ok(Response { revision: Revision(1), term: Term(1), body }));
+        rig.reply(body.clone());
         assert!(rig.answers().is_empty(), "its snapshot has less than the leader's answer");
         rig.now = rig.now + Duration::from_secs(1);
     }
@@ -465,8 +433,7 @@ fn the_keys_of_a_lease_are_read_only_after_catching_up_with_the_leader() {
     rig.now = rig.now + Limits::default().request_timeout - Duration::from_secs(2);
     let late = rig.taken();
     assert_eq!(late, [(StreamId(1), Err(Rejection::Timeout))]);
-    let Op::Put(attached) = put(2) else { unreachable!() };
-    rig.apply(Op::Put(Put { lease: id, ..attached }));
+    rig.apply(Op::Put(Put { lease: id, ..plain_put(2) }));
     rig.publish();
     let answers = rig.answers();
     let (call, Answer { header, body }) = &answers[0];
@@ -486,17 +453,14 @@ fn a_lease_that_is_gone_by_the_time_its_keys_are_read_has_no_time_left() {
     rig.apply(Op::LeaseRevoke { id });
     rig.publish();
     let body = Body::LeaseTimeToLive { ttl: 50, granted: 60, applied: Index(1) };
-    rig.edge.replied(request, Ok(Response { revision: Revision(1), term: Term(1), body }));
+    rig.edge.replied(request, Ok(aids::response(body)));
     let keys = Pairs::default();
     let gone = AnswerBody::LeaseTimeToLive { id, ttl: -1, granted: 0, keys };
     assert_eq!(rig.answers()[0].1.body, gone);
 }
 
 fn put_query(number: usize) -> Query {
-    match put(number) {
-        Op::Put(put) => Query::Write(Write::Put(put)),
-        _ => unreachable!("it is a put"),
-    }
+    Query::Write(Write::Put(plain_put(number)))
 }
 
 fn linearizable_get(number: usize) -> Query {
@@ -532,9 +496,7 @@ fn move_leader_times_out_if_the_target_never_becomes_leader() {
     rig.edge.turned(led_by(MEMBER, Role::Leader), &[]);
     let hand_over = |rig: &mut Rig, call| {
         rig.ask(call, Query::MoveLeader { to: heir });
-        let asked = rig.asked();
-        let response = Response { revision: Revision(1), term: Term(1), body: Body::ReadIndex };
-        rig.edge.replied(asked, Ok(response));
+        rig.reply(Body::ReadIndex);
     };
     // The other member is installing a snapshot. The node has done its part, and still leads.
     hand_over(&mut rig, 1);
@@ -565,9 +527,7 @@ fn calls_beyond_the_limit_of_waiting_calls_are_refused() {
     (20..26).for_each(|call| rig.ask(call, list()));
     assert_eq!(refused(&mut rig), (20..26).collect::<Vec<_>>(), "whatever they wait for");
     for _ in 0..4 {
-        let id = rig.asked();
-        let response = Response { revision: Revision(1), term: Term(1), body: Body::ReadIndex };
-        rig.edge.replied(id, Ok(response));
+        rig.reply(Body::ReadIndex);
     }
     assert_eq!(rig.turn_until_idle().len(), 4);
     (30..36).for_each(|call| rig.ask(call, list()));
@@ -584,8 +544,7 @@ fn a_read_that_is_cancelled_before_its_read_index_arrives_is_skipped() {
     rig.ask(1, Query::Range(Range::of(all())));
     let index = rig.asked();
     rig.edge.cancel(StreamId(1));
-    let response = Response { revision: Revision(1), term: Term(1), body: Body::ReadIndex };
-    rig.edge.replied(index, Ok(response));
+    rig.edge.replied(index, Ok(aids::response(Body::ReadIndex)));
     assert_eq!(rig.edge.calls.reads_len(), 0);
     assert!(rig.edge.calls.cancelled().is_empty());
 }
@@ -596,8 +555,7 @@ fn a_cancelled_call_is_not_answered_and_leaves_no_state_behind() {
     rig.ask(1, list());
     rig.ask(2, put_query(0));
     let write = rig.asked();
-    let call = CallQuery { call: StreamId(3), query: linearizable_get(0), by: Credential::None };
-    rig.edge.take_query(rig.now, call, Arrival::default(), &mut rig.inbox);
+    rig.take_query(3, linearizable_get(0));
     rig.edge.cancel(StreamId(3));
     rig.edge.flush(rig.now, &mut rig.inbox);
     assert!(rig.inbox.is_empty(), "nobody is left to ask a read index for");
@@ -608,8 +566,7 @@ fn a_cancelled_call_is_not_answered_and_leaves_no_state_behind() {
         rig.edge.cancel(StreamId(call));
     }
     rig.edge.replied(write, Err(Rejection::Timeout));
-    let response = Response { revision: Revision(1), term: Term(1), body: Body::ReadIndex };
-    rig.edge.replied(index, Ok(response));
+    rig.edge.replied(index, Ok(aids::response(Body::ReadIndex)));
     let answered = rig.turn_until_idle();
     assert_eq!(
         answered.into_keys().collect::<Vec<_>>(),

@@ -15,6 +15,9 @@ use super::*;
 mod limits;
 mod one_way;
 
+const ONE: MemberId = MemberId(1);
+const TWO: MemberId = MemberId(2);
+
 /// A runtime whose connections are pipes that a test has prepared. Nobody listens at `nowhere:1`.
 #[derive(Clone)]
 struct Pipes {
@@ -95,6 +98,23 @@ fn members(ids: &[u64]) -> Membership {
     Membership { members: members.collect(), ..Membership::default() }
 }
 
+/// Members 1 and 2, with this URL for member 2.
+fn two_at(url: &str) -> Membership {
+    let mut known = members(&[1, 2]);
+    known.members.get_mut(&TWO).expect("it was made so").peer_urls = vec![url.to_owned()];
+    known
+}
+
+/// The link with which member 2 answers a dial.
+fn acceptor() -> Link {
+    Link::open(Role::Acceptor, local(2), LinkOptions::to(None))
+}
+
+fn chunk(bytes: usize) -> Message {
+    let data = vec![0; bytes].into();
+    Message::Transfer(Transfer::Chunk { number: 1, file: 0, offset: 0, data })
+}
+
 /// Runs `test` on one thread, with a clock that jumps to the next timer when there is nothing else
 /// to do.
 fn on_pipes(test: impl AsyncFnOnce(Pipes)) {
@@ -131,13 +151,46 @@ fn lay_pipe(pipes: &Pipes) -> DuplexStream {
     far
 }
 
+/// Makes `peers` serve a connection that it has accepted.
+fn serve(pipes: &Pipes, peers: &Rc<Peers>, stream: DuplexStream) -> tokio::task::JoinHandle<()> {
+    let (peers, pipes) = (peers.clone(), pipes.clone());
+    tokio::task::spawn_local(async move { peers.listen_to(&pipes, stream).await })
+}
+
+/// Dials member 1 as `caller`, and sends the Hello.
+async fn dial(pipes: &Pipes, one: &Rc<Peers>, caller: LocalPeer) -> (Link, DuplexStream) {
+    let (mut near, far) = tokio::io::duplex(1 << 12);
+    serve(pipes, one, far);
+    let mut link = Link::open(Role::Dialer, caller, LinkOptions::to(Some(ONE)));
+    write(&mut link, &mut near).await;
+    (link, near)
+}
+
+async fn write(link: &mut Link, stream: &mut DuplexStream) {
+    stream.write_all(&link.take_output()).await.expect("the other end listens");
+}
+
+/// Passes one read to the link, and returns the last event.
+async fn read(link: &mut Link, stream: &mut DuplexStream) -> Option<LinkEvent> {
+    let (mut bytes, mut events) = ([0; 512], Vec::new());
+    let read = stream.read(&mut bytes).await.expect("the other end writes");
+    link.receive(&bytes[..read], &mut events);
+    events.pop()
+}
+
 /// Does member 2's part of the handshake.
-async fn greet(far: &mut DuplexStream) {
-    let mut link = Link::open(Role::Acceptor, local(2), LinkOptions::to(None));
-    let mut hello = [0; 256];
-    let read = far.read(&mut hello).await.expect("the dialler greets");
-    link.receive(&hello[..read], &mut Vec::new());
-    far.write_all(&link.take_output()).await.expect("the dialler listens");
+async fn greet(far: &mut DuplexStream) -> Link {
+    let mut link = acceptor();
+    read(&mut link, far).await;
+    write(&mut link, far).await;
+    link
+}
+
+/// Refuses a dial as that of a removed member.
+async fn refuse(far: &mut DuplexStream) {
+    let mut link = acceptor();
+    link.refuse(Refusal::Removed);
+    write(&mut link, far).await;
 }
 
 #[test]
@@ -146,8 +199,7 @@ fn two_idle_members_stay_connected() {
         let complaints = Rc::default();
         let (one, two) = (peers(1, &complaints), peers(2, &complaints));
         for acceptor in [two, one.clone()] {
-            let (far, own) = (lay_pipe(&pipes), pipes.clone());
-            tokio::task::spawn_local(async move { acceptor.listen_to(&own, far).await });
+            serve(&pipes, &acceptor, lay_pipe(&pipes));
         }
         one.update(&pipes, members(&[1, 2]));
         pipes.sleep(Duration::from_secs(60)).await;
@@ -181,8 +233,7 @@ fn an_outage_does_not_count_as_a_round_trip() {
         one.update(&pipes, members(&[1, 2]));
         greet(&mut silent).await;
         pipes.sleep(Duration::from_secs(60)).await;
-        let (far, own) = (lay_pipe(&pipes), pipes.clone());
-        tokio::task::spawn_local(async move { two.listen_to(&own, far).await });
+        serve(&pipes, &two, lay_pipe(&pipes));
         pipes.sleep(Duration::from_secs(3)).await;
         assert_eq!(seen(&one), ["connected", "disconnected", "connected"]);
         let mut sums = Vec::new();
@@ -194,8 +245,7 @@ fn an_outage_does_not_count_as_a_round_trip() {
 #[test]
 fn a_listener_that_never_greets_is_given_up_and_dialled_again() {
     on_pipes(async |pipes| {
-        let complaints = Rc::default();
-        let one = peers(1, &complaints);
+        let one = peers(1, &Rc::default());
         let (_silent, _next) = (lay_pipe(&pipes), lay_pipe(&pipes));
         one.update(&pipes, members(&[1, 2]));
         pipes.sleep(Duration::from_secs(4)).await;
@@ -208,15 +258,12 @@ fn a_listener_that_never_greets_is_given_up_and_dialled_again() {
 #[test]
 fn a_full_pipe_without_a_reader_is_given_up() {
     on_pipes(async |pipes| {
-        let complaints = Rc::default();
-        let one = peers(1, &complaints);
+        let one = peers(1, &Rc::default());
         let mut far = lay_pipe(&pipes);
         one.update(&pipes, members(&[1, 2]));
         greet(&mut far).await;
         pipes.sleep(Duration::from_millis(10)).await;
-        let data = vec![0; 1 << 20].into();
-        let chunk = holdfast_core::message::Transfer::Chunk { number: 1, file: 0, offset: 0, data };
-        one.send(MemberId(2), Message::Transfer(chunk));
+        one.send(TWO, chunk(1 << 20));
         pipes.sleep(Duration::from_secs(4)).await;
         assert_eq!(seen(&one), ["connected"]);
         pipes.sleep(Duration::from_secs(2)).await;
@@ -233,8 +280,7 @@ fn unidentified_connections_time_out_and_are_limited_in_number() {
         let mut held = Vec::new();
         for number in 0..STRANGERS_MAX + 1 {
             let (near, far) = tokio::io::duplex(64);
-            let (one, own) = (one.clone(), pipes.clone());
-            tokio::task::spawn_local(async move { one.listen_to(&own, far).await });
+            serve(&pipes, &one, far);
             held.push(near);
             if number % 2 == 0 {
                 // An incomplete greeting that trickles in byte by byte does not keep the connection open.
@@ -251,14 +297,10 @@ fn unidentified_connections_time_out_and_are_limited_in_number() {
         pipes.sleep(Duration::from_secs(1)).await;
         assert_eq!(one.strangers.get(), STRANGERS_MAX);
         assert!(complaints.0.borrow()[0].contains("one connection too many"));
-        let (mut near, far) = tokio::io::duplex(1 << 12);
-        let (other, own) = (one.clone(), pipes.clone());
         pipes.sleep(Duration::from_secs(5)).await;
         assert_eq!(one.strangers.get(), 0);
         // A member that identifies itself is counted separately.
-        tokio::task::spawn_local(async move { other.listen_to(&own, far).await });
-        let mut link = Link::open(Role::Dialer, local(2), LinkOptions::to(Some(MemberId(1))));
-        near.write_all(&link.take_output()).await.expect("it listens");
+        let _caller = dial(&pipes, &one, local(2)).await;
         pipes.sleep(Duration::from_secs(1)).await;
         assert_eq!((one.strangers.get(), one.accepted.get()), (0, 1));
         // The number of warnings is limited.
@@ -268,15 +310,8 @@ fn unidentified_connections_time_out_and_are_limited_in_number() {
 
 /// Connects as another member. Returns the reason if it is refused.
 async fn speak_as(pipes: &Pipes, one: &Rc<Peers>, as_whom: LocalPeer) -> Option<Refusal> {
-    let (mut near, far) = tokio::io::duplex(1 << 12);
-    let (other, own) = (one.clone(), pipes.clone());
-    tokio::task::spawn_local(async move { other.listen_to(&own, far).await });
-    let mut link = Link::open(Role::Dialer, as_whom, LinkOptions::to(Some(MemberId(1))));
-    near.write_all(&link.take_output()).await.expect("it listens");
-    let (mut answer, mut events) = ([0; 512], Vec::new());
-    let read = near.read(&mut answer).await.expect("it answers");
-    link.receive(&answer[..read], &mut events);
-    match events.pop() {
+    let (mut link, mut near) = dial(pipes, one, as_whom).await;
+    match read(&mut link, &mut near).await {
         Some(LinkEvent::Closed(LinkError::RefusedBy(why))) => Some(why),
         Some(LinkEvent::Opened { .. }) => None,
         other => panic!("an answer to a greeting: {other:?}"),
@@ -286,8 +321,7 @@ async fn speak_as(pipes: &Pipes, one: &Rc<Peers>, as_whom: LocalPeer) -> Option<
 #[test]
 fn removed_peers_and_peers_that_lost_data_are_refused_and_unlisted_ones_accepted() {
     on_pipes(async |pipes| {
-        let complaints: Rc<Complaints> = Rc::default();
-        let one = peers(1, &complaints);
+        let one = peers(1, &Rc::default());
         let mut known = members(&[1, 2]);
         known.removed.insert(MemberId(3));
         known.births.insert(MemberId(2), 2);
@@ -319,23 +353,14 @@ fn a_removed_peer_that_only_pings_is_told_that_it_was_removed() {
     on_pipes(async |pipes| {
         let one = peers(1, &Rc::default());
         one.update(&pipes, members(&[1, 2]));
-        let (mut near, far) = tokio::io::duplex(1 << 12);
-        let (other, own) = (one.clone(), pipes.clone());
-        tokio::task::spawn_local(async move { other.listen_to(&own, far).await });
-        let mut link = Link::open(Role::Dialer, local(2), LinkOptions::to(Some(MemberId(1))));
-        let mut exchange = async |link: &mut Link| {
-            near.write_all(&link.take_output()).await.expect("it listens");
-            let (mut answer, mut events) = ([0; 512], Vec::new());
-            let read = near.read(&mut answer).await.expect("it answers");
-            link.receive(&answer[..read], &mut events);
-            events.pop()
-        };
-        assert!(matches!(exchange(&mut link).await, Some(LinkEvent::Opened { .. })));
+        let (mut link, mut near) = dial(&pipes, &one, local(2)).await;
+        assert!(matches!(read(&mut link, &mut near).await, Some(LinkEvent::Opened { .. })));
         let mut known = members(&[1]);
         known.removed.insert(MemberId(2));
         one.update(&pipes, known);
         link.ping();
-        let last = exchange(&mut link).await;
+        write(&mut link, &mut near).await;
+        let last = read(&mut link, &mut near).await;
         let refusal =
             matches!(last, Some(LinkEvent::Closed(LinkError::RefusedBy(Refusal::Removed))));
         assert!(refusal, "{last:?}");
@@ -347,16 +372,9 @@ fn a_peer_has_ended_when_both_connections_are_closed_and_its_port_refuses() {
     on_pipes(async |pipes| {
         let one = peers(1, &Rc::default());
         let mut far = lay_pipe(&pipes);
-        let mut known = members(&[1, 2]);
-        let two = known.members.get_mut(&MemberId(2)).expect("it was made so");
-        two.peer_urls = vec!["http://refuses-later:1".into()];
-        one.update(&pipes, known);
+        one.update(&pipes, two_at("http://refuses-later:1"));
         greet(&mut far).await;
-        let (mut near, accepted) = tokio::io::duplex(1 << 12);
-        let (other, own) = (one.clone(), pipes.clone());
-        tokio::task::spawn_local(async move { other.listen_to(&own, accepted).await });
-        let mut link = Link::open(Role::Dialer, local(2), LinkOptions::to(Some(MemberId(1))));
-        near.write_all(&link.take_output()).await.expect("it listens");
+        let (_, near) = dial(&pipes, &one, local(2)).await;
         pipes.sleep(RETRY).await;
         assert_eq!(seen(&one), ["connected"]);
         drop(far);
@@ -371,10 +389,8 @@ fn a_peer_has_ended_when_both_connections_are_closed_and_its_port_refuses() {
 #[test]
 fn a_peer_that_has_dialled_is_dialled_at_once() {
     on_pipes(async |pipes| {
-        let (one, mut known) = (peers(1, &Rc::default()), members(&[1, 2]));
-        let two = known.members.get_mut(&MemberId(2)).expect("it was made so");
-        two.peer_urls = vec!["http://nowhere:1".into()];
-        one.update(&pipes, known);
+        let one = peers(1, &Rc::default());
+        one.update(&pipes, two_at("http://nowhere:1"));
         pipes.sleep(RETRY / 10).await;
         let before = pipes.dialled.borrow().len();
         assert_eq!(speak_as(&pipes, &one, local(2)).await, None);
@@ -391,18 +407,9 @@ fn a_dialler_tells_the_other_end_why_it_refuses_it() {
         let mut known = members(&[1, 2]);
         known.births.insert(MemberId(2), 77);
         one.update(&pipes, known);
-        let (mut link, mut events) =
-            (Link::open(Role::Acceptor, local(2), LinkOptions::to(None)), Vec::new());
-        for answers in [true, false] {
-            let mut bytes = [0; 256];
-            let read = far.read(&mut bytes).await.expect("the dialler writes");
-            link.receive(&bytes[..read], &mut events);
-            if answers {
-                far.write_all(&link.take_output()).await.expect("the dialler listens");
-            }
-        }
+        let mut link = greet(&mut far).await;
         let refused = LinkEvent::Closed(LinkError::RefusedBy(Refusal::OtherBirth));
-        assert_eq!(events.pop(), Some(refused));
+        assert_eq!(read(&mut link, &mut far).await, Some(refused));
     });
 }
 
@@ -418,9 +425,7 @@ fn a_peer_that_refuses_after_its_hello_is_never_active_and_is_logged_once() {
             pipes.sleep(RETRY / 10).await;
             assert!(one.is_connected(MemberId(2)));
             assert!(!one.queues.borrow()[&MemberId(2)].is_active.get());
-            let mut link = Link::open(Role::Acceptor, local(2), LinkOptions::to(None));
-            link.refuse(Refusal::Removed);
-            far.write_all(&link.take_output()).await.expect("the dialler listens");
+            refuse(&mut far).await;
             pipes.sleep(RETRY / 10).await;
         }
         assert_eq!(complaints.0.borrow().len(), 1, "{:?}", complaints.0.borrow());
@@ -430,18 +435,14 @@ fn a_peer_that_refuses_after_its_hello_is_never_active_and_is_logged_once() {
 #[test]
 fn a_member_is_dialled_at_its_last_address_if_its_listed_url_fails() {
     on_pipes(async |pipes| {
-        let complaints = Rc::default();
-        let one = peers(1, &complaints);
+        let one = peers(1, &Rc::default());
         let mut far = lay_pipe(&pipes);
         one.update(&pipes, members(&[1, 2]));
         greet(&mut far).await;
         pipes.sleep(Duration::from_secs(1)).await;
         // An operator enters a URL that does not work, or not yet. The connection that works goes
         // on.
-        let mut moved = members(&[1, 2]);
-        let two = moved.members.get_mut(&MemberId(2)).expect("it was made so");
-        two.peer_urls = vec!["http://nowhere:1".into()];
-        one.update(&pipes, moved);
+        one.update(&pipes, two_at("http://nowhere:1"));
         pipes.sleep(Duration::from_secs(1)).await;
         assert_eq!(seen(&one), ["connected"]);
         drop(far);
@@ -461,13 +462,9 @@ fn a_member_is_dialled_at_its_last_address_if_its_listed_url_fails() {
 #[test]
 fn a_member_is_dialled_at_the_url_that_it_advertises() {
     on_pipes(async |pipes| {
-        let complaints = Rc::default();
-        let one = peers(1, &complaints);
+        let one = peers(1, &Rc::default());
         // The state is from before the peer moved, like that of a member that has just been added.
-        let mut old = members(&[1, 2]);
-        let two = old.members.get_mut(&MemberId(2)).expect("it was made so");
-        two.peer_urls = vec!["http://nowhere:1".into()];
-        one.update(&pipes, old);
+        one.update(&pipes, two_at("http://nowhere:1"));
         pipes.sleep(Duration::from_secs(1)).await;
         assert_eq!(seen(&one).len(), 0);
         let mut far = lay_pipe(&pipes);
@@ -482,18 +479,11 @@ fn a_member_is_dialled_at_the_url_that_it_advertises() {
 #[test]
 fn the_core_learns_which_peer_has_refused_this_member_as_removed() {
     on_pipes(async |pipes| {
-        let complaints = Rc::default();
-        let one = peers(1, &complaints);
+        let one = peers(1, &Rc::default());
         let mut far = lay_pipe(&pipes);
         one.update(&pipes, members(&[1, 2]));
-        let mut link = Link::open(Role::Acceptor, local(2), LinkOptions::to(None));
-        let mut hello = [0; 256];
-        let read = far.read(&mut hello).await.expect("the dialler greets");
-        link.receive(&hello[..read], &mut Vec::new());
-        drop(link.take_output());
-        link = Link::open(Role::Acceptor, local(2), LinkOptions::to(None));
-        link.refuse(Refusal::Removed);
-        far.write_all(&link.take_output()).await.expect("the dialler listens");
+        read(&mut acceptor(), &mut far).await;
+        refuse(&mut far).await;
         pipes.sleep(Duration::from_secs(1)).await;
         let mut inbox = Vec::new();
         one.collect(&mut inbox);

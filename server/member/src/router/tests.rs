@@ -8,33 +8,28 @@ use bytes::Bytes;
 use holdfast_core::api::auth::TokenChange;
 use holdfast_core::api::query::{AnswerBody, Query, Write};
 use holdfast_core::api::request::{DeleteRange, Identity, KeyRange, Op, Put, RangeEnd};
-use holdfast_core::api::response::{Body, Member, Response};
+use holdfast_core::api::response::{Body, Response};
 use holdfast_core::api::status::Role;
 use holdfast_core::entry::command::Command;
-use holdfast_core::id::{
-    ClusterId, Incarnation, LeaseId, MemberId, Position, RequestId, Revision, Term,
-};
-use holdfast_core::inspector::CompactionHashes;
+use holdfast_core::id::{LeaseId, Position, RequestId, Revision, Term};
 use holdfast_core::limits::Limits;
-use holdfast_core::machine::{self, Applied, Machine};
-use holdfast_core::message::SnapshotMeta;
+use holdfast_core::machine::{Applied, Machine};
 use holdfast_core::node::input::Input;
 use holdfast_core::node::output::Reclaim;
 use holdfast_core::store::View;
-use holdfast_core::support::answer_memory::AnswerMemory;
 use holdfast_core::watch::{HubOptions, WatchCreate, WatchRequest, WatchStreamId};
 use holdfast_net::call::StreamId;
-use holdfast_storage::disk::{Disk, MemoryDisk};
-use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions};
+use holdfast_storage::disk::MemoryDisk;
+use holdfast_storage::engine::{Engine, EngineOptions};
 use proptest::collection::vec;
 use proptest::prelude::{any, prop_assert, prop_assert_eq, proptest};
 
 use super::*;
 use crate::auth::{AuthOptions, Credential};
 use crate::driver::DriverInput;
-use crate::edge::{Arrival, CallQuery, HashChecks, Helpers, WriteMemory};
+use crate::edge::tests::aids::{self, MEMBER};
+use crate::edge::{Arrival, CallQuery, Helpers};
 
-const MEMBER: MemberId = MemberId(1);
 const NOW: Instant = Instant(1_000_000_000);
 
 struct LocalMailbox {
@@ -64,33 +59,17 @@ struct Rig {
 
 fn config(edge: usize, bounds: MailboxBounds) -> EdgeConfig {
     EdgeConfig {
-        answers: AnswerMemory::new(Limits::default().answer_bytes_max),
-        writes: WriteMemory::default(),
-        member_id: |_| MemberId(9),
-        member: MEMBER,
-        incarnation: Incarnation(1),
         sequence_base: RequestId::first_of(edge),
-        limits: Limits::default(),
         hub: HubOptions { log_bytes: bounds.events_bytes_max, ..HubOptions::default() },
-        seed: 1,
-        quota: 0,
-        auto_compaction: None,
-        hash_checks: HashChecks::default(),
-        compaction_hashes: CompactionHashes::default(),
-        archive_failure: Default::default(),
         auth: AuthOptions { tokens_max: bounds.tokens_max, ..AuthOptions::default() },
+        ..aids::config(Limits::default())
     }
 }
 
 impl Rig {
     fn new(bounds: MailboxBounds) -> Rig {
-        let identity = EngineIdentity { cluster: ClusterId(1), member: MEMBER };
-        let genesis = machine::genesis(&[Member { id: MEMBER, ..Member::default() }]);
-        let at = Position::default();
-        let meta = SnapshotMeta { at, voters: vec![MEMBER], learners: Vec::new() };
-        let (disk, options) = (Arc::new(MemoryDisk::new()), EngineOptions::default());
-        let mut engine = Engine::create(disk.clone(), identity, options, genesis, meta)
-            .expect("an empty disk takes an engine");
+        let disk = Arc::new(MemoryDisk::new());
+        let mut engine = aids::engine(disk.clone(), &[MEMBER], EngineOptions::default());
         let machine = Machine::load(&Limits::default(), &engine);
         let edges = [0, 1].map(|number| {
             Edge::new(config(number, bounds), engine.publish(), Helpers::inline(number as u64))
@@ -134,6 +113,11 @@ impl Rig {
         self.router.turned(self.status, facts, &mut self.edges[0]);
     }
 
+    /// A turn with a put that no edge has asked for.
+    fn put(&mut self, key: usize) {
+        self.turn(vec![(RequestId::default(), put(key))], Vec::new());
+    }
+
     /// The further edge takes the content of its mailbox.
     fn look(&mut self) {
         let mut content = MailboxContent::default();
@@ -159,16 +143,7 @@ impl Rig {
     fn watch(&mut self, edge: usize) {
         let (id, keys) = (WatchStreamId(1), KeyRange { start: "k".into(), end: RangeEnd::Open });
         self.edges[edge].watches().0.open(id, NOW);
-        let create = WatchCreate {
-            id: 7,
-            keys,
-            start: 0,
-            progress_notify: false,
-            no_put: false,
-            no_delete: false,
-            prev_kv: true,
-            fragment: false,
-        };
+        let create = WatchCreate { id: 7, keys, prev_kv: true, ..WatchCreate::default() };
         let create = WatchRequest::Create(create);
         self.edges[edge].watch(NOW, id, create, &Credential::System).expect("nobody waits");
     }
@@ -193,10 +168,7 @@ fn put(key: usize) -> Op {
     Op::Put(Put {
         key: format!("k{key}").into(),
         value: Bytes::from_static(b"value"),
-        lease: LeaseId::NONE,
-        prev_kv: false,
-        ignore_value: false,
-        ignore_lease: false,
+        ..Put::default()
     })
 }
 
@@ -233,7 +205,7 @@ proptest! {
 #[test]
 fn an_answer_is_read_from_the_state_of_its_own_turn() {
     let mut rig = Rig::roomy();
-    rig.turn(vec![(RequestId::default(), put(1))], Vec::new());
+    rig.put(1);
     rig.look();
     let query = Query::Write(Write::DeleteRange(DeleteRange {
         keys: KeyRange::single("k1"),
@@ -259,13 +231,13 @@ fn an_answer_is_read_from_the_state_of_its_own_turn() {
 fn an_edge_is_woken_once_and_only_for_results_that_it_needs() {
     let mut rig = Rig::roomy();
     let wakes = |rig: &Rig| rig.further.wakes.get();
-    rig.turn(vec![(RequestId::default(), put(1))], Vec::new());
+    rig.put(1);
     assert_eq!(wakes(&rig), 0, "nobody watches there");
     assert!(!rig.further.mailbox.borrow().is_empty(), "but the state is there");
     rig.look();
     assert!(rig.further.mailbox.borrow_mut().rest(true));
     for _ in 0..3 {
-        rig.turn(vec![(RequestId::default(), put(1))], Vec::new());
+        rig.put(1);
         assert_eq!(wakes(&rig), 1, "somebody watches");
     }
     assert!(!rig.further.mailbox.borrow_mut().rest(false), "it was woken and has not looked");
@@ -282,7 +254,7 @@ fn an_edge_is_woken_once_and_only_for_results_that_it_needs() {
     rig.look();
     for _ in 0..STATES_UNSEEN_MAX {
         assert_eq!(wakes(&rig), 3);
-        rig.turn(vec![(RequestId::default(), put(1))], Vec::new());
+        rig.put(1);
     }
     assert_eq!(wakes(&rig), 4, "it keeps an old state for too long");
     assert_eq!(rig.further.mailbox.borrow().content.items.len(), 1, "the others are one");
@@ -298,19 +270,14 @@ fn an_edge_is_woken_once_and_only_for_results_that_it_needs() {
 #[test]
 fn an_idle_edge_is_woken_for_a_checkpoint_and_lets_go_of_the_old_files() {
     let mut rig = Rig::roomy();
-    rig.turn(vec![(RequestId::default(), put(1))], Vec::new());
-    let at = rig.engine.mark().applied;
-    let (meta, mut ops) = (SnapshotMeta { at, voters: vec![MEMBER], learners: vec![] }, vec![]);
-    assert!(rig.engine.begin_checkpoint(meta, Reclaim::Nothing, &mut ops));
+    rig.put(1);
+    aids::checkpoint(&mut rig.engine, &*rig.disk, Reclaim::Nothing);
     assert_eq!(rig.further.wakes.get(), 0);
-    while let Some((token, op)) = ops.pop() {
-        rig.engine.completed(token.number, rig.disk.perform(op), &mut ops);
-    }
     rig.turn(Vec::new(), Vec::new());
     assert_eq!(rig.further.wakes.get(), 1);
     rig.look();
     assert!(rig.edges[1].snapshot().has_files_of(&rig.engine.snapshot()));
-    rig.turn(vec![(RequestId::default(), put(1))], Vec::new());
+    rig.put(1);
     assert_eq!(rig.further.wakes.get(), 1, "this state has the same files");
 }
 
@@ -358,7 +325,7 @@ fn between_any_two_steps_of_the_router_no_edge_is_behind_another() {
         }
         match round % 3 {
             0 => rig.end_turn(&[]),
-            _ => rig.turn(vec![(RequestId::default(), put(1))], Vec::new()),
+            _ => rig.put(1),
         }
         let newest = (rig.engine.mark().revision, Term(round));
         assert_eq!(eager.served.borrow().last(), Some(&newest));
@@ -373,19 +340,12 @@ fn between_any_two_steps_of_the_router_no_edge_is_behind_another() {
 fn the_states_in_a_mailbox_are_bounded_by_the_number_of_its_answers() {
     let mut rig = Rig::new(MailboxBounds { events_bytes_max: 10_000, tokens_max: 3 });
     assert!(rig.further.mailbox.borrow_mut().rest(true));
-    let mut asked = Vec::new();
-    for call in 0..3 {
-        asked.push(rig.ask(
-            1,
-            call,
-            Query::Write(Write::LeaseGrant { id: LeaseId(1 + call as i64), ttl: 9 }),
-        ));
-    }
-    for asked in asked {
-        (0..50).for_each(|key| rig.turn(vec![(RequestId::default(), put(key))], Vec::new()));
+    let grant = |call| Query::Write(Write::LeaseGrant { id: LeaseId(1 + call as i64), ttl: 9 });
+    for asked in [0, 1, 2].map(|call| rig.ask(1, call, grant(call))) {
+        (0..50).for_each(|key| rig.put(key));
         rig.turn(asked, vec![TokenChange::Cleared]);
     }
-    (0..50).for_each(|key| rig.turn(vec![(RequestId::default(), put(key))], Vec::new()));
+    (0..50).for_each(|key| rig.put(key));
     let mailbox = rig.further.mailbox.borrow();
     let states = mailbox.content.items.iter().filter(|item| !matches!(item, Item::Reply(_)));
     // Some of the last states still have their events and are not merged.
@@ -415,8 +375,8 @@ fn a_reply_for_an_unknown_edge_is_dropped() {
     let [unknown, further] = [9, 1]
         .map(|edge| RequestId { sequence: RequestId::first_of(edge) + 1, ..RequestId::default() });
     for id in [unknown, further] {
-        let response = Response { revision: Revision(1), term: Term(1), body: Body::ReadIndex };
-        rig.router.replied(Reply { id, result: Ok(response) }, &mut rig.edges[0]);
+        rig.router
+            .replied(Reply { id, result: Ok(aids::response(Body::ReadIndex)) }, &mut rig.edges[0]);
     }
     rig.end_turn(&[]);
     let mailbox = rig.further.mailbox.borrow();

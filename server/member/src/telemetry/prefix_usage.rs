@@ -144,7 +144,6 @@ pub fn render(exposition: &mut Exposition<'_>, tables: &[PrefixUsage]) {
 mod tests {
     use bytes::Bytes;
     use holdfast_core::api::request::{DeleteRange, KeyRange, Put, Range};
-    use holdfast_core::id::LeaseId;
     use holdfast_core::support::rng::Rng;
 
     use super::*;
@@ -153,10 +152,7 @@ mod tests {
         Query::Write(Write::Put(Put {
             key: Bytes::copy_from_slice(key.as_bytes()),
             value: Bytes::from_static(b"value"),
-            lease: LeaseId::NONE,
-            prev_kv: false,
-            ignore_value: false,
-            ignore_lease: false,
+            ..Put::default()
         }))
     }
 

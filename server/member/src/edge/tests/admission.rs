@@ -8,8 +8,8 @@ const LARGE: usize = 600_000;
 
 impl Rig {
     fn put_over(&mut self, connection: u64, call: u64, key: &str, bytes: usize) {
-        let Op::Put(put) = put(0) else { unreachable!("it makes a put") };
-        let put = Put { key: key.to_owned().into(), value: vec![7; bytes].into(), ..put };
+        let put =
+            Put { key: key.to_owned().into(), value: vec![7; bytes].into(), ..Put::default() };
         self.write_over((connection, call), Write::Put(put));
     }
 
@@ -21,12 +21,8 @@ impl Rig {
         let query = Query::Write(write);
         let asked = CallQuery { call: StreamId(call), query, by: Credential::None };
         let connection = ConnectionId { number, client: Some([10, 0, 0, number as u8].into()) };
-        self.edge.take_query(
-            self.now,
-            asked,
-            Arrival { connection, message_bytes },
-            &mut self.inbox,
-        );
+        let arrival = Arrival { connection, message_bytes };
+        self.edge.take_query(self.now, asked, arrival, &mut self.inbox);
     }
 
     /// Connection 1 sends the large puts 1 to 10. Returns the requests of the two that fill the window.
@@ -148,9 +144,8 @@ fn without_memory_the_flow_that_holds_the_most_is_refused() {
 #[test]
 fn a_short_write_is_charged_for_the_length_of_its_whole_message() {
     let flood = |rig: &mut Rig, message_bytes| {
-        let Op::Put(put) = put(0) else { unreachable!("it makes a put") };
         for call in 0..200 {
-            rig.write_in_message((1, call), Write::Put(put.clone()), message_bytes);
+            rig.write_in_message((1, call), Write::Put(plain_put(0)), message_bytes);
         }
     };
     for (message_bytes, waiting) in [(16_000, 13), (1_000_000, 5)] {
@@ -231,16 +226,11 @@ fn the_window_is_larger_where_a_single_write_is_slow() {
 fn the_members_own_writes_keep_their_order() {
     let mut rig = Rig::new(0, 64);
     rig.flood();
-    let own = |rig: &mut Rig, call, write| {
-        let query = Query::Write(write);
-        let asked = CallQuery { call: StreamId(call), query, by: Credential::None };
-        rig.edge.take_query(rig.now, asked, Arrival::default(), &mut rig.inbox);
-    };
+
     // The key is too long for the reserve, so its deletion waits.
     let keys = KeyRange::from_wire(vec![b'k'; 100_000].into(), Bytes::new());
-    own(&mut rig, 20, Write::DeleteRange(DeleteRange { keys, prev_kv: false }));
-    let Op::Put(put) = put(0) else { unreachable!("it makes a put") };
-    own(&mut rig, 21, Write::Put(put));
+    rig.take_query(20, Query::Write(Write::DeleteRange(DeleteRange { keys, prev_kv: false })));
+    rig.take_query(21, put_query(0));
     assert_eq!(rig.passed().0, [0; 0], "the put does not pass the deletion");
 }
 

@@ -12,22 +12,20 @@ use holdfast_core::api::auth::{AuthOp, AuthQuery, AuthReply, Permission, Permiss
 use holdfast_core::api::membership::MemberChange;
 use holdfast_core::api::query::{Answer, AnswerBody, Downgrade, Header, Write, lease_status};
 use holdfast_core::api::request::{KeyRange, Put, Range, RangeEnd, Request};
-use holdfast_core::api::response::{AlarmKind, Body, Member};
+use holdfast_core::api::response::{AlarmKind, Body};
 use holdfast_core::entry::command::Command;
-use holdfast_core::id::{ClusterId, Incarnation, Index, LeaseId, MemberId, Position, Term};
-use holdfast_core::inspector::CompactionHashes;
+use holdfast_core::id::{ClusterId, Index, LeaseId, MemberId, Position, Term};
 use holdfast_core::limits::Limits;
-use holdfast_core::machine::{self, Applied, Machine};
-use holdfast_core::message::SnapshotMeta;
+use holdfast_core::machine::{Applied, Machine};
 use holdfast_core::node::input::Input;
 use holdfast_core::store::View;
-use holdfast_core::support::answer_memory::AnswerMemory;
-use holdfast_core::watch::{HubOptions, WatchCreate, WatchRequest};
+use holdfast_core::watch::{WatchCreate, WatchRequest};
 use holdfast_net::call::{Metadata, Method};
 use holdfast_net::wire::{Origin, WireLimits};
 use holdfast_storage::disk::MemoryDisk;
-use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions};
+use holdfast_storage::engine::{Engine, EngineOptions};
 
+use super::aids::{self, MEMBER};
 use crate::auth::jwt::{JwtOptions, Signer};
 use crate::auth::vault::{Done, InlineVault, Vault, Work};
 use crate::auth::{AuthOptions, Token, TokenOptions};
@@ -35,8 +33,6 @@ use crate::edge::*;
 use crate::services::multi_step::{MultiStepCall, Step};
 
 mod operators;
-
-const MEMBER: MemberId = MemberId(1);
 
 pub(super) struct Rig {
     engine: Engine,
@@ -81,31 +77,10 @@ impl Vault for Counting {
 
 impl Rig {
     fn with(auth: AuthOptions) -> Rig {
-        let disk = Arc::new(MemoryDisk::new());
-        let identity = EngineIdentity { cluster: ClusterId(1), member: MEMBER };
-        let genesis = machine::genesis(&[Member { id: MEMBER, ..Member::default() }]);
-        let meta =
-            SnapshotMeta { at: Position::default(), voters: vec![MEMBER], learners: Vec::new() };
-        let mut engine = Engine::create(disk, identity, EngineOptions::default(), genesis, meta)
-            .expect("an empty disk takes an engine");
+        let mut engine =
+            aids::engine(Arc::new(MemoryDisk::new()), &[MEMBER], EngineOptions::default());
         let limits = Limits { edge_slice_keys: 16, ..Limits::default() };
-        let config = EdgeConfig {
-            answers: AnswerMemory::new(limits.answer_bytes_max),
-            writes: WriteMemory::default(),
-            member_id: |_| MemberId(9),
-            member: MEMBER,
-            incarnation: Incarnation(1),
-            sequence_base: 0,
-            limits: limits.clone(),
-            hub: HubOptions::default(),
-            seed: 1,
-            quota: 0,
-            auto_compaction: None,
-            hash_checks: HashChecks::default(),
-            compaction_hashes: CompactionHashes::default(),
-            archive_failure: Default::default(),
-            auth,
-        };
+        let config = EdgeConfig { auth, ..aids::config(limits.clone()) };
         let verified = Rc::new(Cell::new(0));
         let vault = Box::new(Counting(InlineVault::new(1), verified.clone()));
         let helpers = Helpers { vault, ..Helpers::inline(1) };
@@ -143,6 +118,13 @@ impl Rig {
         rig.call(AuthOp::UserGrantRole { user: name("bob"), role: name("r") });
         rig.call(AuthOp::Enable);
         rig
+    }
+
+    /// A populated edge with the default options, and a token of bob.
+    fn with_bob() -> (Rig, Credential) {
+        let mut rig = Rig::populated(AuthOptions::default());
+        let bob = rig.log_in("bob", "b").expect("the right password");
+        (rig, bob)
     }
 
     fn begin(&mut self, by: &Credential, query: Query) -> StreamId {
@@ -265,9 +247,7 @@ fn put(key: &str, lease: i64) -> Query {
         key: Bytes::copy_from_slice(key.as_bytes()),
         value: "v".into(),
         lease: LeaseId(lease),
-        prev_kv: false,
-        ignore_value: false,
-        ignore_lease: false,
+        ..Put::default()
     }))
 }
 
@@ -287,8 +267,7 @@ const DENIED: Rejection = Rejection::PermissionDenied;
 
 #[test]
 fn a_token_grants_the_permissions_of_its_user() {
-    let mut rig = Rig::populated(AuthOptions::default());
-    let bob = rig.log_in("bob", "b").expect("the right password");
+    let (mut rig, bob) = Rig::with_bob();
     assert!(rig.ask(&bob, get(point("b"))).is_ok());
     assert_eq!(rig.ask(&bob, get(point("c"))), Err(DENIED));
     assert!(rig.ask(&bob, put("a", 0)).is_ok());
@@ -354,8 +333,7 @@ fn a_login_with_a_wrong_password_fails() {
 
 #[test]
 fn a_change_of_the_password_revokes_the_tokens_of_the_user() {
-    let mut rig = Rig::populated(AuthOptions::default());
-    let bob = rig.log_in("bob", "b").expect("the right password");
+    let (mut rig, bob) = Rig::with_bob();
     let root = rig.log_in("root", "r").expect("the right password");
     let change = AuthQuery::UserChangePassword { name: "bob".to_owned(), password: "c".into() };
     rig.done(Query::Auth(change));
@@ -372,8 +350,7 @@ fn a_change_of_the_password_revokes_the_tokens_of_the_user() {
 
 #[test]
 fn a_snapshot_from_a_peer_ends_all_tokens() {
-    let mut rig = Rig::populated(AuthOptions::default());
-    let bob = rig.log_in("bob", "b").expect("the right password");
+    let (mut rig, bob) = Rig::with_bob();
     let (snapshot, events, tokens) = (rig.engine.publish(), Vec::new(), Vec::new());
     let publication = Publication { snapshot, events, tokens, restored: true };
     rig.edge.published(rig.now, publication);
@@ -394,13 +371,8 @@ fn a_password_is_compared_again_when_users_have_changed() {
         loop {
             rig.edge.flush(rig.now, &mut rig.inbox);
             let login = |event: &DriverInput| {
-                matches!(
-                    event,
-                    DriverInput::Core(Input::Request(Request {
-                        ask: Ask::Propose(Op::Auth(AuthOp::Authenticate { .. })),
-                        ..
-                    }))
-                )
+                let DriverInput::Core(Input::Request(request)) = event else { return false };
+                matches!(request.ask, Ask::Propose(Op::Auth(AuthOp::Authenticate { .. })))
             };
             if rig.inbox.iter().any(login) {
                 return (call, std::mem::take(&mut rig.inbox));
@@ -438,8 +410,7 @@ fn parts(credential: &Credential) -> (&str, u64) {
 
 #[test]
 fn a_call_waits_until_the_entry_that_assigns_its_token_is_applied() {
-    let mut rig = Rig::populated(AuthOptions::default());
-    let bob = rig.log_in("bob", "b").expect("the right password");
+    let (mut rig, bob) = Rig::with_bob();
     let (prefix, index) = parts(&bob);
     // A token for the same user that is assigned two entries later.
     let later = Credential::token(format!("{prefix}.{}", index + 2));
@@ -492,8 +463,7 @@ fn a_watch_request_is_refused_if_too_many_wait_for_a_token() {
 /// the node expects ascending numbers.
 #[test]
 fn requests_are_handed_over_in_the_order_of_their_numbers() {
-    let mut rig = Rig::populated(AuthOptions::default());
-    let bob = rig.log_in("bob", "b").expect("the right password");
+    let (mut rig, bob) = Rig::with_bob();
     let (prefix, index) = parts(&bob);
     let next = Credential::token(format!("{prefix}.{}", index + 1));
     let parked = rig.begin(&next, put("a", 0));
@@ -543,22 +513,12 @@ fn a_token_whose_entry_never_comes_is_refused_after_the_request_timeout() {
 }
 
 fn watch_of(key: &'static str, start: i64) -> WatchCreate {
-    WatchCreate {
-        id: 0,
-        keys: point(key),
-        start,
-        progress_notify: false,
-        no_put: false,
-        no_delete: false,
-        prev_kv: false,
-        fragment: false,
-    }
+    WatchCreate { keys: point(key), start, ..WatchCreate::default() }
 }
 
 #[test]
 fn a_watcher_needs_read_permission_when_it_is_created() {
-    let mut rig = Rig::populated(AuthOptions::default());
-    let bob = rig.log_in("bob", "b").expect("the right password");
+    let (mut rig, bob) = Rig::with_bob();
     rig.edge.watches().0.open(WatchStreamId(1), rig.now);
     let wrong = Credential::token("abc.1".to_owned());
     for (key, start, by) in [
@@ -618,8 +578,7 @@ fn a_new_user_does_not_inherit_the_watchers_of_a_deleted_one() {
 
 #[test]
 fn permissions_for_lists_of_leases_are_checked_key_by_key() {
-    let mut rig = Rig::populated(AuthOptions::default());
-    let bob = rig.log_in("bob", "b").expect("the right password");
+    let (mut rig, bob) = Rig::with_bob();
     let grant = |id| Query::Write(Write::LeaseGrant { id: LeaseId(id), ttl: 60 });
     for id in [7, 8] {
         assert!(rig.ask(&bob, grant(id)).is_ok());
@@ -707,8 +666,7 @@ fn the_number_of_concurrent_password_hashes_is_bounded() {
 
 #[test]
 fn reading_all_keys_needs_permission_for_all_keys() {
-    let mut rig = Rig::populated(AuthOptions::default());
-    let bob = rig.log_in("bob", "b").expect("the right password");
+    let (mut rig, bob) = Rig::with_bob();
     let all = KeyRange { start: "\0".into(), end: RangeEnd::Open };
     assert_eq!(rig.ask(&bob, get(all.clone())), Err(DENIED));
     let root = rig.log_in("root", "r").expect("the right password");

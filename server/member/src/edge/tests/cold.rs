@@ -4,8 +4,10 @@ use std::io;
 use std::sync::Mutex;
 
 use holdfast_core::api::response::TxnDone;
+use holdfast_core::id::ClusterId;
 use holdfast_core::node::output::Reclaim;
 use holdfast_storage::disk::{DiskOp, DiskSpace, Done, FileName};
+use holdfast_storage::engine::EngineIdentity;
 
 use super::*;
 
@@ -47,10 +49,9 @@ impl Disk for NotingDisk {
 }
 
 fn large_put(number: usize) -> Put {
-    let Op::Put(small) = put(number) else { unreachable!("it is a put") };
     // Random bytes keep their size on the disk.
     let mut rng = holdfast_core::support::rng::Rng::new(number as u64);
-    Put { value: (0..10_000).map(|_| rng.next() as u8).collect(), ..small }
+    Put { value: (0..10_000).map(|_| rng.next() as u8).collect(), ..plain_put(number) }
 }
 
 /// An edge whose 500 values are on the disk only, each in a block of its own.
@@ -61,12 +62,7 @@ fn cold() -> (Rig, Arc<NotingDisk>) {
         rig.apply(Op::Put(large_put(number * 7 % 500)));
     }
     rig.publish();
-    let at = rig.engine.mark().applied;
-    let (meta, mut ops) = (SnapshotMeta { at, voters: vec![MEMBER], learners: vec![] }, vec![]);
-    assert!(rig.engine.begin_checkpoint(meta, Reclaim::Nothing, &mut ops));
-    while let Some((token, op)) = ops.pop() {
-        rig.engine.completed(token.number, disk.perform(op), &mut ops);
-    }
+    aids::checkpoint(&mut rig.engine, &*disk, Reclaim::Nothing);
     rig.publish();
     let limit = rig.cache.counts().limit;
     rig.cache.set_limit(0);
@@ -77,32 +73,26 @@ fn cold() -> (Rig, Arc<NotingDisk>) {
 fn tick(engine: &mut Engine, disk: &NotingDisk) {
     let mut ops = Vec::new();
     engine.tick(&mut Vec::new(), &mut ops);
-    while let Some((token, op)) = ops.pop() {
-        engine.completed(token.number, disk.perform(op), &mut ops);
-    }
-}
-
-fn local(keys: KeyRange) -> Query {
-    Query::Range(Range { serializable: true, ..Range::of(keys) })
+    aids::perform(engine, disk, ops);
 }
 
 #[test]
 fn a_list_of_500_values_takes_five_growing_rounds_of_reads() {
     let (mut rig, disk) = cold();
-    rig.ask(1, local(all()));
+    rig.ask(1, list());
     assert_eq!(disk.take(), "", "the edge does not wait for the disk");
     let AnswerBody::Range(page) = &rig.turn_until_idle()[&1].1.body else { panic!("no range") };
     assert_eq!(page.kvs.len(), 500);
     let rounds = [16, 32, 96, 275, 81].map(|count| "e".repeat(count) + &"r".repeat(count));
     assert_eq!(disk.take(), rounds.concat());
-    rig.ask(2, local(all()));
+    rig.ask(2, list());
     assert!(rig.turn_until_idle().contains_key(&2) && disk.take().is_empty(), "they are cached");
 }
 
 #[test]
 fn gets_of_values_on_the_disk_are_read_together() {
     let (mut rig, disk) = cold();
-    (0..5).for_each(|call| rig.ask(call, local(KeyRange::single(key(call as usize)))));
+    (0..5).for_each(|call| rig.ask(call, get(call as usize)));
     assert_eq!(rig.turn_until_idle().len(), 5);
     assert_eq!(disk.take(), "eeeeerrrrr");
 }

@@ -41,12 +41,7 @@ impl Rig {
     /// Removes the compacted records from the newest state.
     fn reclaim(&mut self, disk: &MemoryDisk) {
         self.finish_compaction();
-        let at = self.engine.mark().applied;
-        let (meta, mut ops) = (SnapshotMeta { at, voters: vec![MEMBER], learners: vec![] }, vec![]);
-        assert!(self.engine.begin_checkpoint(meta, Reclaim::SparseFiles, &mut ops));
-        while let Some((token, op)) = ops.pop() {
-            self.engine.completed(token.number, disk.perform(op), &mut ops);
-        }
+        aids::checkpoint(&mut self.engine, disk, Reclaim::SparseFiles);
         self.publish();
     }
 

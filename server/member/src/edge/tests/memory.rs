@@ -56,8 +56,7 @@ fn a_list_waits_until_another_has_been_sent_and_small_calls_pass() {
     assert!(rig.used() > chunks && rig.used() <= ONE_LIST);
     assert!(rig.edge.deadline() <= rig.now + LOOK, "it is looked at again");
     rig.ask(3, get(7));
-    let Op::Put(more) = put(20_001) else { unreachable!("put puts") };
-    rig.write(4, Query::Write(Write::Put(more.clone())), Op::Put(more));
+    rig.write(4, put_query(20_001), put(20_001));
     rig.ask(5, Query::LeaseKeepAlive { id: LeaseId(7) });
     let renewal = rig.asked();
     let body = Body::LeaseKeepAlive { ttl: 9 };
@@ -116,14 +115,11 @@ fn the_keys_of_a_lease_hold_memory_until_they_are_sent() {
     let id = LeaseId(7);
     rig.apply(Op::LeaseGrant { id, ttl: 60 });
     for n in 0..20_000 {
-        let Op::Put(attached) = put(n) else { unreachable!("put puts") };
-        rig.apply(Op::Put(Put { lease: id, ..attached }));
+        rig.apply(Op::Put(Put { lease: id, ..plain_put(n) }));
     }
     rig.publish();
     rig.ask(1, Query::LeaseTimeToLive { id, keys: true });
-    let request = rig.asked();
-    let body = Body::LeaseTimeToLive { ttl: 50, granted: 60, applied: Index(1) };
-    rig.edge.replied(request, Ok(Response { revision: Revision(1), term: Term(1), body }));
+    rig.reply(Body::LeaseTimeToLive { ttl: 50, granted: 60, applied: Index(1) });
     let answer = rig.run_until_idle().remove(&1).expect("its turn").expect("not refused");
     let AnswerBody::LeaseTimeToLive { keys, .. } = &answer.body else { panic!("not a lease") };
     assert_eq!((keys.len(), keys.encoded_len()), (20_000, rig.used()));
@@ -136,13 +132,7 @@ fn a_call_that_waits_too_long_for_memory_is_refused_and_frees_its_memory() {
     let mut rig = rig(ONE_LIST);
     let first = rig.answer_first();
     let held: usize = kvs(&first).kvs.chunks().iter().map(Bytes::len).sum();
-    let branch = vec![
-        TxnOp::Put(match put(20_002) {
-            Op::Put(put) => put,
-            _ => unreachable!("put puts"),
-        }),
-        TxnOp::Range(range(all())),
-    ];
+    let branch = vec![TxnOp::Put(plain_put(20_002)), TxnOp::Range(range(all()))];
     let txn = Txn { compares: Vec::new(), success: branch, failure: Vec::new() };
     rig.write(3, Query::Txn(txn.clone()), Op::Txn(txn));
     rig.ask(4, list());
@@ -167,8 +157,7 @@ fn rig_with_values(groups: &[(usize, usize)]) -> Rig {
     let mut rig = Rig::with_limits(0, Limits::default());
     let sizes = groups.iter().flat_map(|(keys, bytes)| std::iter::repeat_n(*bytes, *keys));
     for (number, bytes) in sizes.enumerate() {
-        let Op::Put(small) = put(number) else { unreachable!("put puts") };
-        rig.apply(Op::Put(Put { value: vec![7; bytes].into(), ..small }));
+        rig.apply(Op::Put(Put { value: vec![7; bytes].into(), ..plain_put(number) }));
     }
     rig
 }

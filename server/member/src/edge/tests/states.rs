@@ -49,8 +49,7 @@ impl Scene {
             let DriverInput::Core(Input::Request(request)) = event else {
                 panic!("no request but {event:?}")
             };
-            let response = Response { revision: Revision(1), term: Term(1), body: body.clone() };
-            rig.edge.replied(request.id, Ok(response));
+            rig.edge.replied(request.id, Ok(aids::response(body.clone())));
         }
     }
 
@@ -97,12 +96,8 @@ fn waits_for_its_token() -> Scene {
     }
     rig.publish();
     let by = Credential::token(format!("abc.{}", rig.index + 1));
-    rig.edge.take_query(
-        rig.now,
-        CallQuery { call: CALL, query: get(0), by },
-        Arrival::default(),
-        &mut rig.inbox,
-    );
+    let asked = CallQuery { call: CALL, query: get(0), by };
+    rig.edge.take_query(rig.now, asked, Arrival::default(), &mut rig.inbox);
     rig.into()
 }
 
@@ -136,8 +131,7 @@ fn waits_for_its_login() -> Scene {
 
 fn waits_for_the_next_read_index() -> Scene {
     let mut rig = Rig::new(1, 64);
-    let asked = CallQuery { call: CALL, query: linearizable_get(0), by: Credential::None };
-    rig.edge.take_query(rig.now, asked, Arrival::default(), &mut rig.inbox);
+    rig.take_query(CALL.0, linearizable_get(0));
     rig.into()
 }
 

@@ -4,13 +4,10 @@ use holdfast_net::peer::newcomer::Question;
 
 use super::*;
 
-const TWO: MemberId = MemberId(2);
-
 /// Opens a connection to `one` that begins with these bytes. Returns it if it stays open.
 async fn open(pipes: &Pipes, one: &Rc<Peers>, first: &[u8]) -> Option<DuplexStream> {
     let (mut near, far) = tokio::io::duplex(1 << 12);
-    let (one, own) = (one.clone(), pipes.clone());
-    let served = tokio::task::spawn_local(async move { one.listen_to(&own, far).await });
+    let served = serve(pipes, one, far);
     near.write_all(first).await.expect("it listens");
     pipes.sleep(RETRY / 10).await;
     (!served.is_finished()).then_some(near)
@@ -137,15 +134,10 @@ fn a_message_that_takes_a_minute_keeps_its_connection() {
                 }
             });
             one.update(&pipes, members(&[1, 2]));
-            let (listener, own) = (two.clone(), pipes.clone());
-            pipes.spawn(async move { listener.listen_to(&own, far).await });
+            serve(&pipes, &two, far);
             pipes.sleep(Duration::from_secs(1)).await;
 
-            let data = vec![0; 1 << 20].into();
-            one.send(
-                TWO,
-                Message::Transfer(Transfer::Chunk { number: 1, file: 0, offset: 0, data }),
-            );
+            one.send(TWO, chunk(1 << 20));
             pipes.sleep(Duration::from_secs(70)).await;
             assert_eq!(seen(&one), ["connected"], "{buffer_bytes}");
             let mut inbox = Vec::new();

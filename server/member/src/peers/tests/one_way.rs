@@ -5,9 +5,6 @@ use holdfast_core::fencing::standing::Standing;
 
 use super::*;
 
-const ONE: MemberId = MemberId(1);
-const TWO: MemberId = MemberId(2);
-
 /// An address that refuses dials, and one that is silent.
 const UNDIALLABLE: [&str; 2] = ["http://refuses-later:1", "http://silent:1"];
 
@@ -16,16 +13,15 @@ const SETTLED: Duration = Duration::from_secs(8);
 
 /// Member 1, which knows member 2 at this URL.
 fn one_with(pipes: &Pipes, url: &str, complaints: &Rc<Complaints>) -> Rc<Peers> {
-    let (one, mut known) = (peers(1, complaints), members(&[1, 2]));
-    known.members.get_mut(&TWO).expect("it was made so").peer_urls = vec![url.to_owned()];
-    one.update(pipes, known);
+    let one = peers(1, complaints);
+    one.update(pipes, two_at(url));
     one
 }
 
 /// Lets member 1 serve a new connection. Returns the other end.
 fn accept(pipes: &Pipes, one: &Rc<Peers>) -> DuplexStream {
-    let ((near, far), one, own) = (tokio::io::duplex(1 << 16), one.clone(), pipes.clone());
-    tokio::task::spawn_local(async move { one.listen_to(&own, far).await });
+    let (near, far) = tokio::io::duplex(1 << 16);
+    serve(pipes, one, far);
     near
 }
 
@@ -45,15 +41,6 @@ fn two_with(
 
 fn listed_urls(one: &Peers) -> Vec<String> {
     one.admission.borrow().membership().members[&TWO].peer_urls.clone()
-}
-
-fn chunk(bytes: usize) -> Message {
-    Message::Transfer(Transfer::Chunk {
-        number: 1,
-        file: 0,
-        offset: 0,
-        data: vec![0; bytes].into(),
-    })
 }
 
 /// A process of member 2 that only answers and sends pings.
@@ -172,9 +159,7 @@ fn a_caller_with_an_unlisted_url_gets_messages_only_after_a_member_update() {
         assert!(!caller.gets_messages(&pipes, &one).await);
         assert!(complaints.0.borrow().iter().any(|line| line.contains("none of its listed URLs")));
 
-        let mut known = members(&[1, 2]);
-        known.members.get_mut(&TWO).expect("it was made so").peer_urls = urls;
-        one.update(&pipes, known);
+        one.update(&pipes, two_at(&urls[0]));
         pipes.sleep(SETTLED).await;
         assert!(caller.gets_messages(&pipes, &one).await);
     });
@@ -206,8 +191,7 @@ fn a_clone_that_calls_first_gives_way_to_an_original_that_answers_a_dial_late() 
         let clone = Process::call(&pipes, &one, 20, Some(false));
         pipes.sleep(SILENCE / 2).await;
         assert!(!clone.gets_messages(&pipes, &one).await);
-        let link = Link::open(Role::Acceptor, local(2), LinkOptions::to(None));
-        let original = Process::run(&pipes, link, far);
+        let original = Process::run(&pipes, acceptor(), far);
         pipes.sleep(SETTLED).await;
         assert_eq!(clone.refusal(), Some(Refusal::Twin { is_proven: false }));
         assert!(original.gets_messages(&pipes, &one).await);
@@ -235,9 +219,10 @@ fn a_caller_counts_as_ended_only_if_it_closes_its_connection_and_does_not_redial
             clone.task.abort();
 
             let standing = one.admission.borrow().standing();
+            let own = LocalPeer { urls: listed_urls(&one), ..local(2) };
             let mut link = Link::open(
                 Role::Dialer,
-                LocalPeer { urls: listed_urls(&one), ..local(2) },
+                own,
                 LinkOptions { standing, ..LinkOptions::to(Some(ONE)) },
             );
             let mut silent = accept(&pipes, &one);

@@ -6,8 +6,7 @@ use super::*;
 
 #[test]
 fn calls_of_operators_need_either_root_or_any_logged_in_user() {
-    let mut rig = Rig::populated(AuthOptions::default());
-    let bob = rig.log_in("bob", "b").expect("the right password");
+    let (mut rig, bob) = Rig::with_bob();
     let root = rig.log_in("root", "r").expect("the right password");
     let (id, peer_urls) = (MemberId(77), vec!["http://h:1".to_owned()]);
     let kind = AlarmKind::NoSpace;
