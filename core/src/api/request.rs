@@ -39,7 +39,7 @@ pub enum SortOrder {
 }
 
 /// A read. A revision filter of 0 is off, but a negative one applies, as in etcd.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Range {
     pub keys: KeyRange,
     /// The maximum number of results; 0 or negative is no limit.
@@ -66,20 +66,7 @@ pub struct Range {
 impl Range {
     /// A plain linearizable read of `keys` at the newest revision.
     pub fn of(keys: KeyRange) -> Range {
-        Range {
-            keys,
-            limit: 0,
-            revision: 0,
-            order: SortOrder::None,
-            target: SortTarget::Key,
-            serializable: false,
-            keys_only: false,
-            count_only: false,
-            mod_min: 0,
-            mod_max: 0,
-            create_min: 0,
-            create_max: 0,
-        }
+        Range { keys, ..Range::default() }
     }
 }
 

@@ -28,7 +28,7 @@ const BATCH: usize = 256;
 const KNOWN_BYTES: usize = 4 << 20;
 
 /// A resumable walk over the records that a hash or a copy includes.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Kept {
     compacted: Revision,
     /// A record at or below the compacted revision counts only if it is live at this revision.
@@ -50,19 +50,7 @@ pub struct Kept {
 impl Kept {
     /// Visits the records up to the revision `last`, in a store that was compacted at `compacted`.
     pub fn new(compacted: Revision, alive_at: Revision, last: Revision) -> Kept {
-        Kept {
-            compacted,
-            alive_at,
-            last,
-            has_deletions: false,
-            bumps: Vec::new(),
-            next: RevSub::default(),
-            read_all: false,
-            batch: VecDeque::new(),
-            look: VersionSearch::default(),
-            known: BTreeMap::new(),
-            known_bytes: 0,
-        }
+        Kept { compacted, alive_at, last, ..Kept::default() }
     }
 
     /// Includes deletions at the compacted revision. No read finds them, but a watch that begins

@@ -52,7 +52,7 @@ pub struct KeptLog {
     pub batches: Vec<(Index, u64)>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Checkpoints {
     /// The last entry included in the most recently requested checkpoint.
     ordered: Index,
@@ -109,22 +109,7 @@ struct Garbage {
 
 impl Checkpoints {
     pub(super) fn new(last: SnapshotMeta) -> Checkpoints {
-        Checkpoints {
-            ordered: last.at.index,
-            is_under_way: false,
-            meta: last,
-            log_bytes: 0,
-            recent: RecentEntries::default(),
-            receivers: SnapshotReceivers::default(),
-            delayed_purge: None,
-            has_transfer_failed: false,
-            kept_after: None,
-            is_wanted: false,
-            wanted_entry: Index(0),
-            garbage: Garbage::default(),
-            reclaim: Reclaim::Nothing,
-            next_reclaim: None,
-        }
+        Checkpoints { ordered: last.at.index, meta: last, ..Checkpoints::default() }
     }
 
     /// Makes the old entries found at startup available to followers (law 5).

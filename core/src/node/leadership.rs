@@ -37,7 +37,7 @@ use crate::raft::duties::Condition;
 use crate::time::Instant;
 
 /// The role and the leader that a node has last seen.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Leadership {
     role: Role,
     leader: Option<MemberId>,
@@ -79,15 +79,7 @@ const SLOW_FACTOR: u32 = 5;
 
 impl Leadership {
     pub(super) fn new(now: Instant) -> Leadership {
-        Leadership {
-            role: Role::Follower,
-            leader: None,
-            lost: None,
-            next_offer: now,
-            reluctant_until: now,
-            succession: None,
-            wanted_heir: None,
-        }
+        Leadership { next_offer: now, reluctant_until: now, ..Leadership::default() }
     }
 
     /// Reports changes of role and leader. Returns whether this member has lost the leadership.

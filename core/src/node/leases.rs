@@ -79,7 +79,7 @@ pub(super) struct LeaseReply {
 }
 
 /// The deadlines of leases, and the questions about them that wait for an answer.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Leases {
     pub lessor: Lessor,
     /// Questions for the leader, by their number.
@@ -119,18 +119,10 @@ impl Leases {
     pub(super) fn new(config: &NodeConfig) -> Leases {
         Leases {
             lessor: Lessor::noting(config.limits.lease_checkpoint_interval),
-            forwarded: BTreeMap::new(),
             // Numbers start at a random value, so a late answer to an earlier process matches no
             // question of this one.
             last_number: Rng::new(config.incarnation.0).next(),
-            has_new_questions: false,
-            awaiting_command: BTreeMap::new(),
-            concluded_leases: Vec::new(),
-            notes_ended: Vec::new(),
-            replies: Vec::new(),
-            listed: None,
-            is_overdue: false,
-            pace: Pace::default(),
+            ..Leases::default()
         }
     }
 

@@ -59,6 +59,7 @@ pub(super) enum IfLost {
 }
 
 /// The commands on their way into the log, from this member and from its followers.
+#[derive(Default)]
 pub(super) struct Proposer {
     member: MemberId,
     incarnation: Incarnation,
@@ -74,16 +75,7 @@ pub(super) struct Proposer {
 
 impl Proposer {
     pub(super) fn new(config: &NodeConfig) -> Proposer {
-        Proposer {
-            member: config.member,
-            incarnation: config.incarnation,
-            queue: Queue::default(),
-            gathering: Gathering::default(),
-            in_flight: InFlight::default(),
-            dater: Dater::default(),
-            raiser: Raiser::default(),
-            was_dropped: false,
-        }
+        Proposer { member: config.member, incarnation: config.incarnation, ..Proposer::default() }
     }
 
     /// Makes a command of this member's own. No client waits for its answer.

@@ -56,7 +56,7 @@ use full_disks::FullDisks;
 /// The longest pause between two attempts at a checkpoint on a full disk (law 3).
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Space {
     member: MemberId,
     /// The disk has no room for the log to grow, or for a superblock.
@@ -85,21 +85,7 @@ pub(super) struct Space {
 
 impl Space {
     pub(super) fn new(config: &NodeConfig) -> Space {
-        Space {
-            member: config.member,
-            has_no_room: false,
-            is_checkpoint_stuck: false,
-            awaits_snapshot: false,
-            full_disks: FullDisks::default(),
-            retry_at: None,
-            retry_pause: Duration::ZERO,
-            quiet_until: Instant(0),
-            awaits_alarm: false,
-            is_alarm_wanted: false,
-            refused: BTreeSet::new(),
-            held: HeldWrites::default(),
-            decidable: Vec::new(),
-        }
+        Space { member: config.member, ..Space::default() }
     }
 
     pub(super) fn is_disk_full(&self) -> bool {

@@ -58,7 +58,7 @@ struct Fetches {
 }
 
 /// Raft's log: the recent entries, and the requests for older entries on the disk.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Log {
     first: u64,
     /// The first index and the number of each term, starting with the entry before `first`.
@@ -93,17 +93,10 @@ impl Log {
             first: start.index.0 + 1,
             terms: vec![(start.index.0, start.term.0)],
             cached: start.index.0 + 1,
-            entries: VecDeque::new(),
-            bytes: 0,
             hard_state,
             conf_state: message::conf_state(&checkpoint),
             checkpoint,
-            unreadable: 0,
-            fetches: RefCell::default(),
-            stale: Cell::new(false),
-            switched: Index(0),
-            withholds_snapshots: false,
-            withholds_entries: false,
+            ..Log::default()
         };
         log.append(&entries);
         log

@@ -49,7 +49,7 @@ const STATES_UNSEEN_MAX: usize = 64;
 /// states no longer need.
 const STATE_BYTES: usize = 4096;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MailboxBounds {
     /// Maximum bytes of events: as many as the edge keeps for its watchers.
     pub events_bytes_max: usize,
@@ -114,6 +114,7 @@ impl MailboxContent {
     }
 }
 
+#[derive(Default)]
 pub struct Mailbox {
     bounds: MailboxBounds,
     content: MailboxContent,
@@ -134,19 +135,7 @@ pub struct Mailbox {
 
 impl Mailbox {
     pub fn new(bounds: MailboxBounds) -> Mailbox {
-        Mailbox {
-            bounds,
-            content: MailboxContent::default(),
-            staged: Vec::new(),
-            is_staging: Arc::default(),
-            events_bytes: 0,
-            tokens: 0,
-            states: 0,
-            told: Status::default(),
-            attentive: false,
-            due: false,
-            woken: false,
-        }
+        Mailbox { bounds, ..Mailbox::default() }
     }
 
     /// Moves the content to `into`, which must be empty and whose buffers are reused. Staged

@@ -56,7 +56,7 @@ use crate::time::Instant;
 const PERIODS_MAX: u32 = 6;
 
 /// A member's unsaved bytes, and the writes that are held back until these bytes decrease.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(in crate::node) struct Unsaved {
     bytes_max: u64,
     /// Bytes that the entries after the durable checkpoint have stored.
@@ -139,18 +139,7 @@ impl Node {
 
 impl Unsaved {
     pub(crate) fn new(limits: &Limits) -> Unsaved {
-        Unsaved {
-            bytes_max: limits.unsaved_bytes_max,
-            bytes: 0,
-            saving: 0,
-            replaced: None,
-            waiting_since: None,
-            oldest: None,
-            retry_from: None,
-            held: HeldWrites::default(),
-            held_until: None,
-            blocked_since: None,
-        }
+        Unsaved { bytes_max: limits.unsaved_bytes_max, ..Unsaved::default() }
     }
 
     /// The unsaved bytes that count towards a checkpoint now. Zero soon after a failure, because

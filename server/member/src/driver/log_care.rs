@@ -39,6 +39,7 @@ const CHECK_PERIOD: Duration = Duration::from_secs(5);
 /// is moved or replaced. It is less than [`RETRY`], so an idle driver checks whenever it wakes.
 const FOLDER_PAUSE: Duration = Duration::from_millis(400);
 
+#[derive(Default)]
 pub(super) struct LogCare {
     /// The virtual tail (last lost entry) that a restart would find on the disk.
     /// `Position::default()` means that the files record a tail that the log has already reached.
@@ -81,16 +82,10 @@ impl LogCare {
         LogCare {
             saved,
             peers,
-            saved_peers: None,
-            running: None,
             next_attempt: now,
             next_check: now + CHECK_PERIOD,
             next_look: now,
-            misplacement: None,
-            held: Vec::new(),
-            begun: 0,
-            ended: 0,
-            in_doubt: 0,
+            ..LogCare::default()
         }
     }
 

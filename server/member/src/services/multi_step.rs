@@ -345,8 +345,7 @@ fn grant() -> Step {
 const SESSION_TTL: i64 = 60;
 
 fn put(key: Bytes, value: Bytes, lease: i64) -> Put {
-    let (prev_kv, ignore_value, ignore_lease) = (false, false, false);
-    Put { key, value, lease: LeaseId(lease), prev_kv, ignore_value, ignore_lease }
+    Put { key, value, lease: LeaseId(lease), ..Put::default() }
 }
 
 fn delete(key: Bytes) -> Query {

@@ -209,16 +209,7 @@ impl MultiStepCalls {
         let watch = context.new_internal_id();
         running.watch = Some(watch);
         self.watch_owners.insert(watch, stream);
-        let create = WatchCreate {
-            id: 0,
-            keys,
-            start,
-            progress_notify: false,
-            no_put: false,
-            no_delete: false,
-            prev_kv: false,
-            fragment: false,
-        };
+        let create = WatchCreate { keys, start, ..WatchCreate::default() };
         let (now, id) = (context.now(), WatchStreamId(watch.0));
         running.by = context.edge.lasting(&running.by);
         context.edge.open_watch(now, id, &running.by);

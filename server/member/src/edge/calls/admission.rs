@@ -111,6 +111,7 @@ struct Waiting {
     write: Write,
 }
 
+#[derive(Default)]
 pub(super) struct Admission {
     waiting: FairQueue<ConnectionId, Flow, Waiting>,
     tickets: BTreeMap<StreamId, Ticket>,
@@ -141,23 +142,12 @@ pub(super) struct Admission {
 impl Admission {
     pub(super) fn new(limits: &Limits, memory: &WriteMemory) -> Admission {
         Admission {
-            waiting: FairQueue::default(),
-            tickets: BTreeMap::new(),
             memory: WaitingMemory::new(memory),
-            in_flight: Ascending::default(),
-            window_used: 0,
-            reserve: Holdings::default(),
-            is_alone: false,
-            round_trip: None,
-            late_since: None,
-            is_closed: false,
-            narrow_until: None,
-            is_node_full: false,
             node_requests_max: limits.pending_commands_max.div_ceil(2),
             unsaved_bytes_max: limits.unsaved_bytes_max,
             timeout: limits.request_timeout,
             election_timeout: limits.election_timeout,
-            delays: Delays::default(),
+            ..Admission::default()
         }
     }
 

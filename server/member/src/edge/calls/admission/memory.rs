@@ -62,6 +62,7 @@ impl Default for WriteMemory {
 }
 
 /// The share of each pool that one edge's waiting writes hold.
+#[derive(Default)]
 pub(super) struct WaitingMemory {
     pools: WriteMemory,
     holdings: [Holdings; 2],
