@@ -17,25 +17,27 @@ use crate::api::membership::{MemberChange, Started, Version};
 use crate::id::{Index, LeaseId, MemberId, RequestId, Revision};
 use crate::time::Instant;
 
+/// Log entries store these numbers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SortTarget {
     #[default]
-    Key,
+    Key = 0,
     /// The number of puts since the key was created.
-    Version,
-    Create,
-    Mod,
-    Value,
+    Version = 1,
+    Create = 2,
+    Mod = 3,
+    Value = 4,
 }
 
+/// Log entries store these numbers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SortOrder {
     /// Key order. With another sort target, the limit is applied first, and the remaining results
     /// are sorted ascending by that target (etcd's rule).
     #[default]
-    None,
-    Ascend,
-    Descend,
+    None = 0,
+    Ascend = 1,
+    Descend = 2,
 }
 
 /// A read. A revision filter of 0 is off, but a negative one applies, as in etcd.
@@ -93,16 +95,17 @@ pub struct DeleteRange {
 }
 
 /// How the stored value must relate to the given operand.
+/// Log entries store these numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CompareResult {
-    Equal,
+    Equal = 0,
     /// stored > given
-    Greater,
+    Greater = 1,
     /// stored < given
-    Less,
-    NotEqual,
+    Less = 2,
+    NotEqual = 3,
     /// An enum number etcd does not know: always true.
-    Unknown,
+    Unknown = 4,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

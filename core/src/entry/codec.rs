@@ -111,12 +111,12 @@ pub const HEAD_BYTES_MAX: usize = 11;
 /// Every command must have an [`encoded_len`] other than `usize::MAX`. Admission refuses the others
 /// as too large.
 pub fn encode_entry(commands: &[Command]) -> Bytes {
-    let mut encoded = vec![0; HEAD_BYTES_MAX];
+    let mut encoded = vec![0; ROOM_BYTES];
     for command in commands {
         append_command(command, &mut encoded)
             .expect("admission refuses a command that cannot be encoded");
     }
-    finish_entry(commands.len(), encoded)
+    finish_in_room(commands.len() as u64, None, encoded)
 }
 
 /// Appends an encoded command to `out`, and returns its length in bytes. If its transactions are
@@ -130,18 +130,6 @@ pub(crate) fn append_command(command: &Command, out: &mut Vec<u8>) -> Option<usi
     let bytes = writer.len();
     *out = writer.finish();
     Some(bytes)
-}
-
-/// Makes an entry of `count` commands that [`append_command`] has written behind [`HEAD_BYTES_MAX`]
-/// bytes reserved for the header. Copies no command.
-pub(crate) fn finish_entry(count: usize, mut encoded: Vec<u8>) -> Bytes {
-    let mut head = encode::Writer::appending(Vec::with_capacity(HEAD_BYTES_MAX));
-    head.byte(VERSION);
-    head.varint(count as u64);
-    let head = head.finish();
-    let start = HEAD_BYTES_MAX - head.len();
-    encoded[start..HEAD_BYTES_MAX].copy_from_slice(&head);
-    Bytes::from(encoded).slice(start..)
 }
 
 /// Bytes that `command` takes in an entry, computed without encoding it. `usize::MAX` if its

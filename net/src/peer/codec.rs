@@ -242,11 +242,7 @@ fn take_ask(fields: &mut Fields) -> Result<LeaseAsk, FrameError> {
     Ok(LeaseAsk {
         number: fields.u64()?,
         id: LeaseId(fields.u64()? as i64),
-        renew: match fields.u8()? {
-            0 => false,
-            1 => true,
-            _ => return Err(fields.bad("renew flag")),
-        },
+        renew: fields.flag("renew flag")?,
     })
 }
 
@@ -374,21 +370,24 @@ fn meta_len(meta: &SnapshotMeta) -> usize {
 
 fn put_meta(meta: &SnapshotMeta, out: &mut BytesMut) {
     put_position(meta.at, out);
-    for members in [&meta.voters, &meta.learners] {
-        put_len(members.len(), out);
-        members.iter().for_each(|member| out.put_u64_le(member.0));
-    }
+    put_ids(&meta.voters, out);
+    put_ids(&meta.learners, out);
+}
+
+pub(super) fn put_ids(ids: &[MemberId], out: &mut BytesMut) {
+    put_len(ids.len(), out);
+    ids.iter().for_each(|id| out.put_u64_le(id.0));
 }
 
 fn take_meta(fields: &mut Fields) -> Result<SnapshotMeta, FrameError> {
     Ok(SnapshotMeta {
         at: fields.position()?,
-        voters: take_members(fields)?,
-        learners: take_members(fields)?,
+        voters: take_ids(fields)?,
+        learners: take_ids(fields)?,
     })
 }
 
-fn take_members(fields: &mut Fields) -> Result<Vec<MemberId>, FrameError> {
+pub(super) fn take_ids(fields: &mut Fields) -> Result<Vec<MemberId>, FrameError> {
     let count = fields.count(8)?;
     (0..count).map(|_| fields.u64().map(MemberId)).collect()
 }
@@ -452,6 +451,12 @@ impl Fields {
     pub(super) fn position(&mut self) -> Result<Position, FrameError> {
         let term = Term(self.u64()?);
         Ok(Position { term, index: Index(self.u64()?) })
+    }
+
+    /// Reads a byte that must be 0 or 1. `what` names it in the error.
+    pub(super) fn flag(&mut self, what: &'static str) -> Result<bool, FrameError> {
+        let byte = self.u8()?;
+        if byte > 1 { Err(self.bad(what)) } else { Ok(byte == 1) }
     }
 
     /// Reads a count of items, and checks that enough bytes follow. Each item has at least `each` bytes.

@@ -105,11 +105,7 @@ pub(super) fn take_members(fields: &mut Fields) -> Result<Vec<Member>, FrameErro
 
 fn take_member(fields: &mut Fields) -> Result<Member, FrameError> {
     let id = MemberId(fields.u64()?);
-    let is_learner = match fields.u8()? {
-        0 => false,
-        1 => true,
-        _ => return Err(fields.bad("flag")),
-    };
+    let is_learner = fields.flag("flag")?;
     let (name, peer_urls) = (take_text(fields)?, take_texts(fields)?);
     Ok(Member { id, name, peer_urls, client_urls: take_texts(fields)?, is_learner })
 }

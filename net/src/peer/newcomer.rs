@@ -11,7 +11,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_core::fencing::newcomer::Listing;
 use holdfast_core::id::{ClusterId, MemberId};
 
-use super::codec::{Fields, put_len};
+use super::codec::{Fields, put_ids, take_ids};
 use super::frame::{Frame, FrameError, FrameReader, Kind, write_frame};
 use super::link::{GREETING_BYTES_MAX, Greeting};
 use super::member_list::{MemberList, ROSTER_BYTES_MAX, put_members, take_members};
@@ -62,10 +62,8 @@ pub(super) fn put_listing(listing: &Listing, out: &mut BytesMut) {
         out.put_u64_le(listing.cluster.0);
         put_members(&listing.members, out);
         put_members(&listing.genesis, out);
-        for ids in [&listing.born, &listing.removed[..listing.removed.len().min(REMOVED_MAX)]] {
-            put_len(ids.len(), out);
-            ids.iter().for_each(|id| out.put_u64_le(id.0));
-        }
+        put_ids(&listing.born, out);
+        put_ids(&listing.removed[..listing.removed.len().min(REMOVED_MAX)], out);
     });
 }
 
@@ -129,10 +127,6 @@ fn take_answer(fields: &mut Fields) -> Result<Received, FrameError> {
         (listing.born, listing.removed) = (take_ids(fields)?, take_ids(fields)?);
     }
     Ok(if listing == Listing::default() { Received::Empty } else { Received::Listing(listing) })
-}
-
-fn take_ids(fields: &mut Fields) -> Result<Vec<MemberId>, FrameError> {
-    (0..fields.count(8)?).map(|_| fields.u64().map(MemberId)).collect()
 }
 
 #[cfg(test)]

@@ -113,11 +113,7 @@ impl<'a> Reader<'a> {
             2 => AlarmOp::Raise {
                 member: MemberId(self.fixed()?),
                 kind: self.alarm_kind()?,
-                automatic: match self.byte()? {
-                    0 => false,
-                    1 => true,
-                    other => return Err(self.unknown(other)),
-                },
+                automatic: self.one_of([false, true])?,
             },
             3 => AlarmOp::Clear { member: MemberId(self.fixed()?), kind: self.alarm_kind()? },
             kind => return Err(self.unknown(kind)),
@@ -146,21 +142,10 @@ impl<'a> Reader<'a> {
     }
 
     fn range(&mut self) -> Read<Range> {
+        use SortTarget::{Create, Key, Mod, Value, Version};
         let [serializable, keys_only, count_only, filtered] = self.flags()?;
-        let order = match self.byte()? {
-            0 => SortOrder::None,
-            1 => SortOrder::Ascend,
-            2 => SortOrder::Descend,
-            kind => return Err(self.unknown(kind)),
-        };
-        let target = match self.byte()? {
-            0 => SortTarget::Key,
-            1 => SortTarget::Version,
-            2 => SortTarget::Create,
-            3 => SortTarget::Mod,
-            4 => SortTarget::Value,
-            kind => return Err(self.unknown(kind)),
-        };
+        let order = self.one_of([SortOrder::None, SortOrder::Ascend, SortOrder::Descend])?;
+        let target = self.one_of([Key, Version, Create, Mod, Value])?;
         let plain = Range { order, target, serializable, ..Range::of(self.keys()?) };
         let limit = self.int()?;
         let revision = self.int()?;
@@ -197,15 +182,9 @@ impl<'a> Reader<'a> {
     }
 
     fn compare(&mut self) -> Read<Compare> {
+        use CompareResult::{Equal, Greater, Less, NotEqual, Unknown};
         let keys = self.keys()?;
-        let result = match self.byte()? {
-            0 => CompareResult::Equal,
-            1 => CompareResult::Greater,
-            2 => CompareResult::Less,
-            3 => CompareResult::NotEqual,
-            4 => CompareResult::Unknown,
-            kind => return Err(self.unknown(kind)),
-        };
+        let result = self.one_of([Equal, Greater, Less, NotEqual, Unknown])?;
         let target = match self.byte()? {
             0 => CompareTarget::Version(self.int()?),
             1 => CompareTarget::Create(self.int()?),
@@ -235,6 +214,12 @@ impl<'a> Reader<'a> {
             return Err(self.unknown(bits));
         }
         Ok(std::array::from_fn(|bit| bits >> bit & 1 == 1))
+    }
+
+    /// Reads a byte that is a place in `all`.
+    pub(super) fn one_of<T: Copy, const N: usize>(&mut self, all: [T; N]) -> Read<T> {
+        let kind = self.byte()?;
+        all.get(usize::from(kind)).copied().ok_or_else(|| self.unknown(kind))
     }
 
     fn lease(&mut self) -> Read<LeaseId> {

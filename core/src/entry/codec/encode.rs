@@ -8,8 +8,7 @@ use crate::api::alarm::AlarmOp;
 use crate::api::audit::Audit;
 use crate::api::key_range::{KeyRange, RangeEnd};
 use crate::api::request::{
-    Compare, CompareResult, CompareTarget, DeleteRange, LeaseNote, Op, Put, Range, SortOrder,
-    SortTarget, Txn, TxnOp,
+    Compare, CompareTarget, DeleteRange, LeaseNote, Op, Put, Range, Txn, TxnOp,
 };
 use crate::entry::command::Command;
 use crate::support::varint::{put_varint, varint_len};
@@ -144,18 +143,8 @@ impl Writer {
         let filters = [range.mod_min, range.mod_max, range.create_min, range.create_max];
         let filtered = filters.iter().any(|filter| *filter != 0);
         self.flags([range.serializable, range.keys_only, range.count_only, filtered]);
-        self.byte(match range.order {
-            SortOrder::None => 0,
-            SortOrder::Ascend => 1,
-            SortOrder::Descend => 2,
-        });
-        self.byte(match range.target {
-            SortTarget::Key => 0,
-            SortTarget::Version => 1,
-            SortTarget::Create => 2,
-            SortTarget::Mod => 3,
-            SortTarget::Value => 4,
-        });
+        self.byte(range.order as u8);
+        self.byte(range.target as u8);
         self.keys(&range.keys);
         self.int(range.limit);
         self.int(range.revision);
@@ -181,13 +170,7 @@ impl Writer {
 
     fn compare(&mut self, compare: &Compare) {
         self.keys(&compare.keys);
-        self.byte(match compare.result {
-            CompareResult::Equal => 0,
-            CompareResult::Greater => 1,
-            CompareResult::Less => 2,
-            CompareResult::NotEqual => 3,
-            CompareResult::Unknown => 4,
-        });
+        self.byte(compare.result as u8);
         match &compare.target {
             CompareTarget::Version(operand) => self.tagged(0, |w| w.int(*operand)),
             CompareTarget::Create(operand) => self.tagged(1, |w| w.int(*operand)),

@@ -83,10 +83,7 @@ impl Reader<'_> {
 
     fn add(&mut self) -> Read<MemberChange> {
         let (id, peer_urls) = (self.member()?, self.list(Reader::text)?);
-        let is_learner = match self.byte()? {
-            flag @ (0 | 1) => flag == 1,
-            kind => return Err(self.unknown(kind)),
-        };
+        let is_learner = self.one_of([false, true])?;
         let add = MemberChange::Add { id, peer_urls, is_learner, learners_max: self.varint()? };
         let marker = Marker::decode(id.0).filter(|marker| marker.stored_change() == add);
         Ok(marker.map_or(add, MemberChange::BeginHistory))

@@ -47,10 +47,12 @@ pub(super) fn take(fields: &mut Fields) -> Result<HealthNote, FrameError> {
     Ok(match fields.u8()? {
         1 => HealthNote::Report(HealthReport {
             trouble: take_trouble(fields)?,
-            drops_entries: take_flag(fields)?,
+            drops_entries: fields.flag("flag")?,
             kept_bytes: fields.u64()?,
         }),
-        2 => HealthNote::Verdict { has_majority: take_flag(fields)?, commit: Index(fields.u64()?) },
+        2 => {
+            HealthNote::Verdict { has_majority: fields.flag("flag")?, commit: Index(fields.u64()?) }
+        }
         3 => HealthNote::AskToDiscard { number: fields.u64()?, state: take_point(fields)? },
         4 => HealthNote::MayDiscard { number: fields.u64()? },
         5 => HealthNote::AskWhole { number: fields.u64()?, state: take_point(fields)? },
@@ -66,12 +68,4 @@ fn take_trouble(fields: &mut Fields) -> Result<Option<Trouble>, FrameError> {
     let number = fields.u8()?;
     let trouble = Trouble::ALL.into_iter().find(|trouble| *trouble as u8 == number);
     if number != 0 && trouble.is_none() { Err(fields.bad("trouble")) } else { Ok(trouble) }
-}
-
-fn take_flag(fields: &mut Fields) -> Result<bool, FrameError> {
-    match fields.u8()? {
-        0 => Ok(false),
-        1 => Ok(true),
-        _ => Err(fields.bad("flag")),
-    }
 }
