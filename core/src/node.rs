@@ -271,7 +271,7 @@ impl Node {
             node.await_state_after(checkpoint);
         }
         if log_began_late {
-            node.note_late_log();
+            node.fencing.disputes.log_began_late();
         }
         if let Some(lost) = lost_membership {
             node.fencing.disputes.recall(lost);
@@ -494,10 +494,6 @@ impl Node {
         if self.may(Duty::RecordTimes) {
             self.proposer.dater.set(unix_ms);
         }
-    }
-
-    pub(crate) fn note_late_log(&mut self) {
-        self.fencing.disputes.log_began_late();
     }
 
     fn set_full(&mut self, is_full: bool) {

@@ -94,8 +94,7 @@ pub struct DeleteRange {
     pub prev_kv: bool,
 }
 
-/// How the stored value must relate to the given operand.
-/// Log entries store these numbers.
+/// How the stored value must relate to the given operand. Log entries store these numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CompareResult {
     Equal = 0,

@@ -455,11 +455,6 @@ impl Hub {
         Ok(())
     }
 
-    /// Whether all changes up to `revision` have been matched to their watchers.
-    pub fn is_past(&self, revision: Revision) -> bool {
-        self.announcing.is_none_or(|from| from.main > revision)
-    }
-
     /// Handles a snapshot from another member that has replaced the store. Every watcher reads past
     /// events from the next revision that it needs, which may be compacted.
     pub fn restored(&mut self, view: &impl View) {

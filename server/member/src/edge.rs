@@ -239,12 +239,12 @@ impl Edge {
         let Publication { snapshot, events, restored, .. } = publication;
         let previous = self.state.published(snapshot, restored);
         if restored {
-            self.calls.restored();
+            self.calls.reads.restored();
             self.watches.hub.restored(self.state.snapshot());
         } else {
             if let Some(preload) = self.watches.published(events, &previous, self.state.snapshot())
             {
-                self.calls.preload(preload, self.state.source());
+                self.calls.reads.preload(preload, self.state.source());
             }
             self.watches.keep_state(previous, &self.state);
         }
@@ -264,7 +264,7 @@ impl Edge {
         self.calls.observe(self.state.now(), &status);
         for fact in facts {
             if let Fact::Compacted { revision, before } = fact {
-                self.calls.compacted(*revision, *before, self.state.source());
+                self.calls.reads.compacted(*revision, *before, self.state.source());
             }
             self.inspection.take_fact(fact, &self.state, &mut self.calls.requests);
         }
@@ -367,7 +367,7 @@ impl Edge {
     /// The next watch stream that has something to send, while this turn's budget lasts. The
     /// streams take turns.
     pub fn next_watch(&mut self) -> Option<WatchStreamId> {
-        self.watches.next_ready(self.state.snapshot(), self.calls.stream_budget())
+        self.watches.next_ready(self.state.snapshot(), self.calls.reads.stream_budget())
     }
 
     /// Appends a watch stream's next responses to `out`, within this turn's budget. They total at
@@ -386,8 +386,8 @@ impl Edge {
         let share = Budget::new(usize::MAX, bytes.saturating_mul(4));
         let (watches, state) = (&mut self.watches, &self.state);
         let poll = |budget: &mut Budget| watches.poll(stream, state, budget, out);
-        let polled = self.calls.stream_budget().lend(share, poll);
-        self.calls.load_events(&mut self.watches.hub, self.state.source());
+        let polled = self.calls.reads.stream_budget().lend(share, poll);
+        self.calls.reads.exchange_loads(&mut self.watches.hub, self.state.source());
         polled
     }
 
@@ -408,7 +408,7 @@ impl Edge {
 
     /// The rest of this turn's budget for watches and for other long streams.
     pub(crate) fn stream_budget(&mut self) -> &mut Budget {
-        self.calls.stream_budget()
+        self.calls.reads.stream_budget()
     }
 
     /// The hub (registry of all watchers), and the snapshot that it reads from. Requests that go to

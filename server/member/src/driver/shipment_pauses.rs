@@ -46,12 +46,7 @@ impl ShipmentPauses {
 
     /// Ends the backoff for all peers.
     pub(super) fn hurry(&mut self) {
-        self.0
-            .keys()
-            .copied()
-            .collect::<Vec<_>>()
-            .into_iter()
-            .for_each(|peer| self.hurry_for(peer));
+        Vec::from_iter(self.0.keys().copied()).into_iter().for_each(|peer| self.hurry_for(peer));
     }
 
     /// A peer whose failure is to be reported now.

@@ -140,18 +140,19 @@ impl Access {
 
     /// A credential that outlasts the caller's token. Without a valid token it is `by` itself.
     pub(super) fn lasting(&mut self, by: &Credential) -> Credential {
-        match (by, self.identify(by)) {
-            (Credential::Token(_), Ok(who)) if !who.user.is_empty() => Credential::User(who.user),
-            _ => by.clone(),
-        }
+        self.token_user(by).map_or_else(|| by.clone(), |who| Credential::User(who.user))
     }
 
     /// The user of a valid token. `None` for a JWT that is older than the last change of users or
     /// roles, because its password may have changed since.
     pub(super) fn current_user(&mut self, by: &Credential) -> Option<Credential> {
-        let Credential::Token(_) = by else { return None };
-        let who = self.identify(by).ok().filter(|who| !who.user.is_empty())?;
+        let who = self.token_user(by)?;
         (who.auth_revision >= self.state().revision).then_some(Credential::User(who.user))
+    }
+
+    fn token_user(&mut self, by: &Credential) -> Option<Identity> {
+        let Credential::Token(_) = by else { return None };
+        self.identify(by).ok().filter(|who| !who.user.is_empty())
     }
 
     /// The caller's name for reports, if it is known without verifying a token. A certificate gives

@@ -51,17 +51,14 @@ use std::collections::BTreeSet;
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::request::Ask;
 use holdfast_core::api::status::Status;
-use holdfast_core::id::Revision;
-use holdfast_core::mvcc::Budget;
-use holdfast_core::mvcc::preload::Preload;
 use holdfast_core::time::Instant;
-use holdfast_core::watch::{Hub, WatchStreamId};
+use holdfast_core::watch::WatchStreamId;
 use holdfast_net::call::StreamId;
 
 use super::EdgeConfig;
 use super::login::PasswordJobs;
 use super::readers::Readers;
-use super::reads::{Reads, Source};
+use super::reads::Reads;
 use crate::auth::vault::Vault;
 use crate::driver::DriverInput;
 use crate::telemetry::delays::Delays;
@@ -111,32 +108,6 @@ impl Calls {
         self.cancelled.insert(call);
     }
 
-    /// Notes that a snapshot from a peer has replaced the state.
-    pub(super) fn restored(&mut self) {
-        self.reads.restored();
-    }
-
-    /// Lets the readers load previous pairs for watchers.
-    pub(super) fn preload(&mut self, preload: Preload, source: &Source) {
-        self.reads.preload(preload, source);
-    }
-
-    /// Lets the readers load the past events that watchers wait for.
-    pub(crate) fn load_events(&mut self, hub: &mut Hub, source: &Source) {
-        self.reads.exchange_loads(hub, source);
-    }
-
-    /// Starts hashing for a compaction from `before` to `revision`. `source` is the state published
-    /// with it.
-    pub(super) fn compacted(&mut self, revision: Revision, before: Revision, source: &Source) {
-        self.reads.compacted(revision, before, source);
-    }
-
-    /// The part of this turn's budget that the reads have left for watches and other long streams.
-    pub(crate) fn stream_budget(&mut self) -> &mut Budget {
-        self.reads.stream_budget()
-    }
-
     /// The next time at which a call has work, even if the driver has none. The deadlines of
     /// requests are not included, because the driver normally answers them in time.
     pub(super) fn deadline(&self) -> Instant {
@@ -174,11 +145,6 @@ impl Calls {
     /// Number of requests at the driver and of calls that wait for a state.
     pub(super) fn len(&self) -> usize {
         self.requests.len() + self.waits.len()
-    }
-
-    /// Number of reads that have their read index, or need none, and are not answered.
-    pub(crate) fn reads_len(&self) -> usize {
-        self.reads.len()
     }
 
     #[cfg(test)]

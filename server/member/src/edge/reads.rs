@@ -211,6 +211,7 @@ impl Reads {
         !self.queued.is_empty()
     }
 
+    /// Number of reads that have their read index, or need none, and are not answered.
     pub(super) fn len(&self) -> usize {
         self.points.len()
             + self.queued.len()
@@ -233,6 +234,7 @@ impl Reads {
         }
     }
 
+    /// The part of this turn's budget that the reads have left for watches and other long streams.
     pub(super) fn stream_budget(&mut self) -> &mut Budget {
         self.slice.watches()
     }

@@ -11,26 +11,21 @@ use holdfast_core::api::request::{
     Txn, TxnOp,
 };
 use holdfast_core::api::response;
-use holdfast_core::api::response::{Body, Member};
+use holdfast_core::api::response::Body;
 use holdfast_core::api::status::Role;
 use holdfast_core::entry::command::Command;
-use holdfast_core::id::{
-    ClusterId, Incarnation, Index, LeaseId, MemberId, Position, Revision, Term,
-};
+use holdfast_core::id::{Incarnation, Index, LeaseId, MemberId, Position, Revision, Term};
 use holdfast_core::inspector::CompactionHashes;
 use holdfast_core::limits::Limits;
-use holdfast_core::machine::{self, Applied, Machine};
-use holdfast_core::message::SnapshotMeta;
+use holdfast_core::machine::{Applied, Machine};
 use holdfast_core::mvcc::Pairs;
 use holdfast_core::node::input::Input;
 use holdfast_core::store::View;
-use holdfast_core::support::answer_memory::AnswerMemory;
-use holdfast_core::watch::{HubOptions, WatchCreate, WatchRequest};
+use holdfast_core::watch::{WatchCreate, WatchRequest};
 use holdfast_storage::disk::{Disk, MemoryDisk};
-use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions, Sizes, ValueCache};
+use holdfast_storage::engine::{Engine, EngineOptions, Sizes, ValueCache};
 
 use super::*;
-use crate::auth::AuthOptions;
 
 mod admission;
 pub(crate) mod aids;
@@ -545,7 +540,7 @@ fn a_read_that_is_cancelled_before_its_read_index_arrives_is_skipped() {
     let index = rig.asked();
     rig.edge.cancel(StreamId(1));
     rig.edge.replied(index, Ok(aids::response(Body::ReadIndex)));
-    assert_eq!(rig.edge.calls.reads_len(), 0);
+    assert_eq!(rig.edge.calls.reads.len(), 0);
     assert!(rig.edge.calls.cancelled().is_empty());
 }
 

@@ -246,7 +246,7 @@ impl Intake<'_> {
         inbox: &[DriverInput],
     ) -> Result<Identity, Rejection> {
         let most = self.config.limits.pending_commands_max;
-        let reads = if may_read { self.calls.reads_len() } else { 0 };
+        let reads = if may_read { self.calls.reads.len() } else { 0 };
         if self.calls.len().max(reads).max(inbox.len()) >= most {
             return Err(Rejection::TooManyRequests);
         }
@@ -255,7 +255,7 @@ impl Intake<'_> {
 
     /// Takes a read. A `local` read uses the newest snapshot. Others are gathered for a read index.
     fn take_read(&mut self, pending: PendingRead, local: bool) {
-        let reads = self.calls.requests.reads() + self.calls.reads_len();
+        let reads = self.calls.requests.reads() + self.calls.reads.len();
         if reads >= self.config.limits.pending_commands_max {
             self.calls.answers.refuse(pending.call, Rejection::TooManyRequests);
         } else if local {

@@ -250,7 +250,7 @@ fn an_unfinished_hash_is_given_up_after_a_later_compaction() {
 fn an_unfinished_hash_is_given_up_after_an_installed_snapshot() {
     let mut rig = rewritten();
     rig.compact(-1, 600);
-    rig.edge.calls.restored();
+    rig.edge.calls.reads.restored();
     rig.now = rig.now + EVERY;
     rig.taken();
     assert!(!rig.keeps_state_of(600));

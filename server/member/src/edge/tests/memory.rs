@@ -144,7 +144,7 @@ fn a_call_that_waits_too_long_for_memory_is_refused_and_frees_its_memory() {
     let late = rig.pass(LOOK);
     let expected = [(2, Err(Rejection::NoAnswerMemory)), (3, Err(Rejection::Timeout))];
     assert_eq!(late, BTreeMap::from(expected), "what was written is not said to be undone");
-    assert_eq!((rig.used(), rig.edge.calls.reads_len()), (held, 0));
+    assert_eq!((rig.used(), rig.edge.calls.reads.len()), (held, 0));
     assert!(rig.edge.calls.cancelled().is_empty());
     drop(first);
     rig.ask(5, list());

@@ -322,7 +322,7 @@ fn assert_over(mut scene: Scene, state: &str) {
     let left = (
         edge.calls.len(),
         edge.calls.requests.reads(),
-        edge.calls.reads_len(),
+        edge.calls.reads.len(),
         edge.calls.cancelled().len(),
     );
     assert_eq!(left, (0, 0, 0, 0), "{state}");
