@@ -22,7 +22,7 @@
 use bytes::Bytes;
 
 use crate::id::{LeaseId, Revision};
-use crate::support::varint::{put_varint, take_varint, varint_len};
+use crate::support::varint::{put_varint, take_bytes, take_varint, varint_len};
 
 /// A key-value pair at one revision, borrowed from its encoded bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -134,13 +134,6 @@ pub(crate) fn key_slice(kv: &Bytes, len: usize) -> Bytes {
     }
     let start = 1 + varint_len(len as u64);
     kv.slice(start..start + len)
-}
-
-fn take_bytes<'a>(data: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let len = usize::try_from(take_varint(data)?).ok()?;
-    let (head, rest) = data.split_at_checked(len)?;
-    *data = rest;
-    Some(head)
 }
 
 fn skip_field(data: &mut &[u8], tag: u64) -> Option<()> {

@@ -32,7 +32,7 @@ use crate::api::key_range::{KeyRange, RangeEnd};
 use crate::api::rejection::Rejection;
 use crate::machine::draft::Draft;
 use crate::store::{Table, View};
-use crate::support::varint::{put_varint, take_varint};
+use crate::support::varint::{put_bytes, put_varint, take_bytes, take_varint};
 use crate::takeover::Rules;
 
 pub fn auth_state(view: &dyn View) -> AuthState {
@@ -378,16 +378,4 @@ pub(super) fn decode_role(value: &[u8]) -> Option<Role> {
     };
     let permissions = (0..count).map(|_| permission(&mut rest)).collect::<Option<Vec<_>>>()?;
     Some(Role { permissions })
-}
-
-fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
-    put_varint(out, bytes.len() as u64);
-    out.extend_from_slice(bytes);
-}
-
-fn take_bytes<'a>(data: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let len = usize::try_from(take_varint(data)?).ok()?;
-    let (head, rest) = data.split_at_checked(len)?;
-    *data = rest;
-    Some(head)
 }

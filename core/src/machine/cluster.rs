@@ -25,7 +25,7 @@ use crate::api::response::Member;
 use crate::id::MemberId;
 use crate::machine::draft::Draft;
 use crate::store::{Batch, Change, Mark, Table, View};
-use crate::support::varint::{put_varint, take_varint};
+use crate::support::varint::{put_bytes, put_varint, take_bytes, take_varint};
 
 /// The state with which every member begins. It contains only the initial members.
 pub fn genesis(members: &[Member]) -> Batch {
@@ -57,10 +57,8 @@ pub fn initial_members(view: &dyn View) -> Option<Vec<Member>> {
 pub(super) fn encode_all(members: &[Member]) -> Bytes {
     let mut out = Vec::new();
     for member in members {
-        let value = encode(member);
         out.extend_from_slice(&key_of(member.id));
-        put_varint(&mut out, value.len() as u64);
-        out.extend_from_slice(&value);
+        put_bytes(&mut out, &encode(member));
     }
     out.into()
 }
@@ -94,17 +92,12 @@ pub(super) fn key_of(id: MemberId) -> Bytes {
 
 pub(super) fn encode(member: &Member) -> Bytes {
     let mut out = vec![VERSION, u8::from(member.is_learner)];
-    put_text(&mut out, &member.name);
+    put_bytes(&mut out, member.name.as_bytes());
     for urls in [&member.peer_urls, &member.client_urls] {
         put_varint(&mut out, urls.len() as u64);
-        urls.iter().for_each(|url| put_text(&mut out, url));
+        urls.iter().for_each(|url| put_bytes(&mut out, url.as_bytes()));
     }
     out.into()
-}
-
-fn put_text(out: &mut Vec<u8>, text: &str) {
-    put_varint(out, text.len() as u64);
-    out.extend_from_slice(text.as_bytes());
 }
 
 fn decode(key: &[u8], value: &[u8]) -> Option<Member> {
@@ -128,11 +121,4 @@ fn take_list(data: &mut &[u8]) -> Option<Vec<String>> {
 
 fn take_text(data: &mut &[u8]) -> Option<String> {
     Some(str::from_utf8(take_bytes(data)?).ok()?.to_owned())
-}
-
-fn take_bytes<'a>(data: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let len = usize::try_from(take_varint(data)?).ok()?;
-    let (bytes, rest) = data.split_at_checked(len)?;
-    *data = rest;
-    Some(bytes)
 }

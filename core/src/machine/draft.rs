@@ -22,7 +22,7 @@ use crate::api::auth::TokenChange;
 use crate::api::kv::{KeyValue, key_slice};
 use crate::api::response::Event;
 use crate::id::{LeaseId, Position, RevSub, Revision};
-use crate::machine::lease::attachment;
+use crate::machine::lease::attach;
 use crate::machine::ledger::{Delta, record_bytes};
 use crate::machine::{Applied, LeaseChange};
 use crate::store::{Batch, Change, Fault, Mark, Record, Row, Table, View};
@@ -145,7 +145,8 @@ impl<'a> Draft<'a> {
         let key = key_slice(&kv, key.len());
         self.delta.written += record_bytes(&key, new.value.len());
         self.delta.garbage += before.map_or(0, |row| record_bytes(&key, row.value_len as usize));
-        self.attach(&key, before.map_or(LeaseId::NONE, |row| row.lease), new.lease);
+        let old = before.map_or(LeaseId::NONE, |row| row.lease);
+        attach(&mut self.room.batch, &key, old, new.lease);
         let prev = before.map(|row| row.modified);
         let event = Event { at, prev, delete: false, key: key.clone(), kv: kv.clone() };
         self.out.events.push(event);
@@ -167,7 +168,7 @@ impl<'a> Draft<'a> {
         let tombstone = record_bytes(&key, 0);
         self.delta.written += tombstone;
         self.delta.garbage += tombstone + record_bytes(&key, before.value_len as usize);
-        self.attach(&key, before.lease, LeaseId::NONE);
+        attach(&mut self.room.batch, &key, before.lease, LeaseId::NONE);
         let prev = Some(before.modified);
         self.out.events.push(Event { at, prev, delete: true, key: key.clone(), kv: event });
         self.write(key, row, Record { at, prev, tombstone: true, kv });
@@ -201,18 +202,6 @@ impl<'a> Draft<'a> {
 
     fn write(&mut self, key: Bytes, row: Row, record: Record) {
         self.room.batch.push(Change::Write { key, row, record });
-    }
-
-    fn attach(&mut self, key: &[u8], old: LeaseId, new: LeaseId) {
-        if old == new {
-            return;
-        }
-        if old != LeaseId::NONE {
-            self.clear(Table::LeaseKeys, attachment(old, key));
-        }
-        if new != LeaseId::NONE {
-            self.set(Table::LeaseKeys, attachment(new, key), Bytes::new());
-        }
     }
 
     fn take(&mut self) -> RevSub {

@@ -23,7 +23,7 @@ use bytes::Bytes;
 use super::auth::{encode_role, encode_user, state_row};
 use super::cluster::{self, genesis};
 use super::compact::target_of;
-use super::lease::{attachment, key_of, row_of};
+use super::lease::{attach, key_of, row_of};
 use super::ledger::{Delta, Ledger, record_bytes};
 use crate::api::alarm::LEASE_OVERHEAD;
 use crate::api::auth::{AuthState, Role, User};
@@ -121,7 +121,7 @@ impl Import {
             _ => Bytes::copy_from_slice(pair.key),
         };
         self.batch.renew(Mark { revision: at.main, ..store.mark() });
-        self.attach(&key, living.map_or(LeaseId::NONE, |row| row.lease), new.lease);
+        attach(&mut self.batch, &key, living.map_or(LeaseId::NONE, |row| row.lease), new.lease);
         let bytes = record_bytes(&key, new.value_len as usize);
         let replaced = living.map_or(0, |row| record_bytes(&key, row.value_len as usize));
         let garbage = replaced + if tombstone { bytes } else { 0 };
@@ -214,19 +214,6 @@ impl Import {
         self.batch.push(Change::Set { table: Table::Meta, key, value });
         self.ledger.count(store, &mut self.batch, Delta::default());
         store.absorb(&mut self.batch);
-    }
-
-    fn attach(&mut self, key: &[u8], old: LeaseId, new: LeaseId) {
-        if old == new {
-            return;
-        }
-        let table = Table::LeaseKeys;
-        if old != LeaseId::NONE {
-            self.batch.push(Change::Clear { table, key: attachment(old, key) });
-        }
-        if new != LeaseId::NONE {
-            self.batch.push(Change::Set { table, key: attachment(new, key), value: Bytes::new() });
-        }
     }
 
     fn set(&mut self, store: &mut dyn Store, table: Table, key: Bytes, value: Bytes) {

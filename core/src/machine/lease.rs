@@ -33,7 +33,7 @@ use crate::machine::LeaseChange;
 use crate::machine::delete::DELETION_KEYS;
 use crate::machine::draft::Draft;
 use crate::mvcc::Budget;
-use crate::store::{Table, View};
+use crate::store::{Batch, Change, Table, View};
 
 /// etcd's longest TTL, in seconds.
 const TTL_MAX: i64 = 9_000_000_000;
@@ -223,11 +223,25 @@ fn delete(draft: &mut Draft<'_>, id: LeaseId, key: &[u8]) {
     draft.delete(key, row);
 }
 
-pub(super) fn attachment(id: LeaseId, key: &[u8]) -> Bytes {
+fn attachment(id: LeaseId, key: &[u8]) -> Bytes {
     let mut row = BytesMut::with_capacity(8 + key.len());
     row.put_slice(&key_of(id));
     row.put_slice(key);
     row.freeze()
+}
+
+/// Moves a key from the lease `old` to the lease `new`. Either may be none.
+pub(super) fn attach(batch: &mut Batch, key: &[u8], old: LeaseId, new: LeaseId) {
+    if old == new {
+        return;
+    }
+    let table = Table::LeaseKeys;
+    if old != LeaseId::NONE {
+        batch.push(Change::Clear { table, key: attachment(old, key) });
+    }
+    if new != LeaseId::NONE {
+        batch.push(Change::Set { table, key: attachment(new, key), value: Bytes::new() });
+    }
 }
 
 /// A lease id as the key of a row: big-endian with the sign bit flipped, so that ids sort as

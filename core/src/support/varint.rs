@@ -23,6 +23,21 @@ pub fn take_varint(data: &mut &[u8]) -> Option<u64> {
     take(data, 1)
 }
 
+/// Appends bytes behind their length.
+pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+    put_varint(out, bytes.len() as u64);
+    out.extend_from_slice(bytes);
+}
+
+/// Reads what [`put_bytes`] has written.
+#[inline]
+pub(crate) fn take_bytes<'a>(data: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let len = usize::try_from(take_varint(data)?).ok()?;
+    let (head, rest) = data.split_at_checked(len)?;
+    *data = rest;
+    Some(head)
+}
+
 /// Like [`take_varint`], but drops the bits above the 64th.
 #[inline]
 pub fn take_wrapping_varint(data: &mut &[u8]) -> Option<u64> {
