@@ -25,7 +25,7 @@
 use std::io;
 use std::sync::Arc;
 
-use holdfast_core::store::{Cause, FaultKind, SystemError};
+use holdfast_core::store::{Cause, Fault, FaultKind, SystemError};
 
 mod advice;
 mod buffer;
@@ -144,6 +144,11 @@ pub enum DiskOp {
 }
 
 impl DiskOp {
+    /// Syncs a file that a killed process may have written without a sync.
+    pub(crate) fn sync(file: FileName) -> DiskOp {
+        DiskOp::Write { file, parts: Vec::new(), sync: true }
+    }
+
     /// Resolves a `Compute` into the operation that its job returns. Each implementation of
     /// [`Disk`] calls this first.
     pub fn computed(self) -> DiskOp {
@@ -328,6 +333,13 @@ pub(crate) fn is_failing(error: &io::Error) -> bool {
     use io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem};
     error.raw_os_error().is_some()
         && (shows_damage(error) || matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem))
+}
+
+/// Performs an operation. The fault of a failure says `what` could not be done, and names the file.
+pub(crate) fn perform(disk: &dyn Disk, op: DiskOp, what: &'static str) -> Result<Done, Fault> {
+    let op = op.computed();
+    let place = op.file().map(FileName::to_string).unwrap_or_default();
+    disk.perform(op).map_err(|error| Fault::disk(what, place, error))
 }
 
 /// Fills `bytes` from the beginning of a file. Blocks that cannot be read become zeros.

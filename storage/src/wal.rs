@@ -49,7 +49,7 @@ use holdfast_core::id::{ClusterId, Incarnation, Index, MemberId, Position, WalSe
 use holdfast_core::message::SnapshotMeta;
 use holdfast_core::store::{Fault, FaultKind, SystemError};
 
-use crate::disk::{BLOCK, Buffer, Disk, DiskOp, Done, FileName, Token};
+use crate::disk::{BLOCK, Buffer, Disk, DiskOp, Done, FileName, Token, perform};
 
 mod batch;
 mod files;
@@ -303,19 +303,15 @@ impl Wal {
         options: WalOptions,
     ) -> Result<Wal, Fault> {
         options.check()?;
-        let files = disk.list(segment::FOLDER);
-        let files =
-            files.map_err(|error| Fault::disk("cannot list the log's files", "wal", error))?;
-        if let Some((file, _)) = files.iter().find(|(file, _)| segment::sequence_of(file).is_some())
-        {
+        let files = segment::list(disk)?;
+        if let Some((file, _)) = segment::segments(&files).next() {
             let cause = "there is a log already: recover it, or use an empty directory";
             return Err(Fault::new("cannot create the log", file.to_string(), cause));
         }
         // These files may be left over from an earlier log.
         for (file, _) in files {
             if file == Witness::file() || file == Reserve::file() || file.is_unfinished() {
-                let (place, done) = (file.to_string(), disk.perform(DiskOp::Remove { file }));
-                done.map_err(|error| Fault::disk("cannot create the log", place, error))?;
+                perform(disk, DiskOp::Remove { file }, "cannot create the log")?;
             }
         }
         let spares = Spares::new(&options, 1);
@@ -339,14 +335,10 @@ impl Wal {
         let mut ops = Vec::new();
         let number = wal.push_restart(at, hard_state, &mut ops);
         wal.perform_all(disk, ops)?;
+        let cause = "there is no room for its first batches";
         match wal.durable() >= number {
             true => Ok(()),
-            false => Err(Fault::of(
-                NO_ROOM,
-                "cannot create the log",
-                "wal",
-                "there is no room for its first batches",
-            )),
+            false => Err(Fault::of(NO_ROOM, "cannot create the log", "wal", cause)),
         }
     }
 

@@ -148,6 +148,21 @@ impl Header {
         Position::new(self.first.0 - 1 + u64::from(self.count), self.last_term.0)
     }
 
+    /// The checksum that the next batch contains as `chain`.
+    pub(crate) fn crc(&self) -> u32 {
+        header_crc(&self.encode())
+    }
+
+    /// The position of the entry before the first record.
+    pub(crate) fn before(&self) -> Position {
+        Position { index: Index(self.first.0 - 1), term: self.prev_term }
+    }
+
+    /// The offset at which the next batch begins.
+    pub(crate) fn end(&self) -> u64 {
+        self.offset + self.extent()
+    }
+
     /// The size of the batch on disk, including header and padding, in bytes.
     pub(crate) fn extent(&self) -> u64 {
         extent(HEADER + self.body_len as usize)
@@ -203,19 +218,19 @@ pub(crate) fn decode_records(header: &Header, body: &[u8]) -> Option<Vec<Entry>>
     (rest.is_empty() && ends).then_some(entries)
 }
 
-/// The intact records of a damaged batch. A damaged record is skipped by its length. If the length
-/// is damaged too, the later records are lost.
-pub(crate) fn readable_records(header: &Header, body: &[u8]) -> Vec<Entry> {
-    let (mut entries, mut rest) = (Vec::new(), body);
-    for index in (header.first.0..).take(header.count as usize) {
-        entries.extend(decode_record(rest, Index(index)).map(|(entry, _)| entry));
-        let len = rest.get(..RECORD).map(|bytes| Reader { bytes, at: 4 }.u32() as usize);
-        match len.and_then(|len| rest.get((RECORD + len).next_multiple_of(RECORD_ALIGN)..)) {
-            Some(behind) => rest = behind,
-            None => break,
-        }
-    }
-    entries
+/// The records of a damaged batch: the entry of an intact one, and the data of a damaged one. A
+/// damaged record is skipped by its length. If the length is damaged too, the later records are lost.
+pub(crate) fn damaged_records<'a>(
+    header: &Header,
+    mut body: &'a [u8],
+) -> impl Iterator<Item = (Index, Result<Entry, &'a [u8]>)> + use<'a> {
+    (header.first.0..).map(Index).take(header.count as usize).map_while(move |index| {
+        let end = RECORD + Reader { bytes: body.get(..RECORD)?, at: 4 }.u32() as usize;
+        let data = body.get(RECORD..end)?;
+        let entry = decode_record(body, index).map(|(entry, _)| entry);
+        body = body.get(end.next_multiple_of(RECORD_ALIGN)..).unwrap_or_default();
+        Some((index, entry.ok_or(data)))
+    })
 }
 
 /// Decodes the first record. Also returns the number of bytes that it takes.

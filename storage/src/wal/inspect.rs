@@ -23,11 +23,11 @@ use holdfast_core::id::{ClusterId, Index, MemberId};
 use holdfast_core::store::{Fault, FaultKind};
 
 use super::WalIdentity;
-use super::batch::{RESTART, VOID, header_crc};
+use super::batch::{RESTART, VOID};
 use super::recover::classify::Descriptor;
 use super::recover::scan::Scan;
 use super::salvage::remains::{Batch, Remains};
-use super::segment::{FOLDER, SegmentHeader, file_name, sequence_of};
+use super::segment::{FOLDER, SegmentHeader, file_name, segments};
 use super::witness::{Reached, Witness};
 use crate::disk::{BLOCK, Disk, FileName, MemoryDisk};
 
@@ -54,11 +54,11 @@ impl LogInspection {
     /// The cluster and the member that a segment of the log names.
     pub fn owner(disk: &dyn Disk) -> Option<(ClusterId, MemberId)> {
         let files = disk.list(FOLDER).ok()?;
-        let segments = files.iter().filter(|(file, _)| sequence_of(file).is_some());
-        let mut copies = segments.flat_map(|(file, _)| [(file, 0), (file, BLOCK as u64)]);
+        let mut copies =
+            segments(&files).flat_map(|(file, _)| [(file.clone(), 0), (file, BLOCK as u64)]);
         copies.find_map(|(file, offset)| {
             let mut bytes = [0; BLOCK];
-            disk.read(file, offset, &mut bytes).ok()?;
+            disk.read(&file, offset, &mut bytes).ok()?;
             SegmentHeader::decode(&bytes).ok().map(|head| (head.cluster, head.member))
         })
     }
@@ -78,7 +78,7 @@ impl LogInspection {
         let skipped = Index(wanted.start().0.saturating_sub(1));
         let remains =
             Remains::read((disk, identity), &files, witnessed, skipped, |scan, bytes| {
-                has_witness |= scan.head.as_ref().is_some_and(|head| head.has_witness);
+                has_witness |= scan.has_witness();
                 log.check_segment(scan, bytes);
             })?;
         if has_witness || witnessed.is_some() {
@@ -94,8 +94,9 @@ impl LogInspection {
         Ok(log)
     }
 
-    /// Checks the length, the two headers and the directory of a segment.
+    /// Checks the length, the two headers and the directory of a segment that has a header.
     fn check_segment(&mut self, scan: &Scan, bytes: &[u8]) {
+        let Some(head) = &scan.head else { return };
         for offset in
             [0, BLOCK].into_iter().filter(|at| SegmentHeader::decode(&bytes[*at..]).is_err())
         {
@@ -110,7 +111,7 @@ impl LogInspection {
         let mut undescribed = scan.found.iter().filter(|(number, found)| {
             found.descriptor != Descriptor::Same && scan.has_described(**number)
         });
-        if let Some(((number, _), head)) = undescribed.next().zip(scan.head.as_ref()) {
+        if let Some((number, _)) = undescribed.next() {
             let offset = 2 * BLOCK + scan.slot(number - head.first_number);
             let cause = format!("damaged descriptors of batches: {}", 1 + undescribed.count());
             self.redundant.push(damage(&scan.file, offset as u64, cause));
@@ -121,12 +122,7 @@ impl LogInspection {
         let file = Witness::file();
         if !is_readable {
             let cause = "it is missing or damaged, so the end of the log cannot be checked";
-            return self.damaged.push(Fault::of(
-                FaultKind::DamagedLog,
-                CHECKING,
-                file.to_string(),
-                cause,
-            ));
+            return self.damaged.push(fault(file.to_string(), cause));
         }
         for offset in [0, BLOCK as u64] {
             let mut copy = vec![0; BLOCK];
@@ -164,39 +160,31 @@ impl LogInspection {
         match before.map(|before| (before, &before.header)) {
             Some((before, old)) if old.number + 1 < number => {
                 let cause = format!("the batches {} to {} are missing", old.number + 1, number - 1);
-                self.note(
-                    before.end(),
-                    cause,
-                    old.last().index.next()..=Index(header.first.0 - 1),
-                    first,
-                );
+                let missing = old.last().index.next()..=header.before().index;
+                self.note(before.end(), &cause, missing, first);
                 // A missing batch of another term may have replaced entries that were not committed.
                 if old.last_term != header.prev_term {
                     let unsure = self.entries.split_off(&old.hard_state.commit.next());
                     self.unverified.extend(unsure.into_iter().map(|(at, entry)| (at, entry.data)));
                 }
             }
-            Some((_, old)) if header_crc(&old.encode()) != header.chain => {
+            Some((_, old)) if old.crc() != header.chain => {
                 let cause = format!("batch {number} does not follow the batch before it");
                 self.damaged.push(damage(&batch.file, header.offset, cause));
             }
             None if header.first > first && first > Index(0) => {
-                let cause = "the batches before this one are missing".to_owned();
-                self.note(batch.start(), cause, first..=Index(header.first.0 - 1), first);
+                let cause = "the batches before this one are missing";
+                self.note(batch.start(), cause, first..=header.before().index, first);
             }
             _ => {}
         }
         if !batch.is_whole {
-            self.note(
-                batch.start(),
-                format!("batch {number} is damaged"),
-                header.first..=last,
-                first,
-            );
+            let cause = format!("batch {number} is damaged");
+            self.note(batch.start(), &cause, header.first..=last, first);
         }
     }
 
-    fn note(&mut self, place: String, cause: String, entries: RangeInclusive<Index>, first: Index) {
+    fn note(&mut self, place: String, cause: &str, entries: RangeInclusive<Index>, first: Index) {
         let (from, to) = (entries.start().0, entries.end().0);
         let content = match from.cmp(&to) {
             Ordering::Less => format!("the entries {from} to {to}"),
@@ -205,12 +193,7 @@ impl LogInspection {
         };
         let is_needed = from <= to && to >= first.0;
         let list = if is_needed { &mut self.damaged } else { &mut self.redundant };
-        list.push(Fault::of(
-            FaultKind::DamagedLog,
-            CHECKING,
-            place,
-            format!("{cause}, with {content}"),
-        ));
+        list.push(fault(place, format!("{cause}, with {content}")));
     }
 
     /// Checks whether the end of the log is lost. `end` is the number of the last known batch, and
@@ -230,7 +213,7 @@ impl LogInspection {
                 format!("the end of the log is missing; it went at least up to entry {}", last.0)
             }
         };
-        self.damaged.push(Fault::of(FaultKind::DamagedLog, CHECKING, place, cause));
+        self.damaged.push(fault(place, cause));
     }
 }
 
@@ -240,7 +223,7 @@ impl Batch {
     }
 
     fn end(&self) -> String {
-        place(&self.file, self.header.offset + self.header.extent())
+        place(&self.file, self.header.end())
     }
 }
 
@@ -249,5 +232,9 @@ fn place(file: &FileName, offset: u64) -> String {
 }
 
 fn damage(file: &FileName, offset: u64, cause: impl std::fmt::Display) -> Fault {
-    Fault::of(FaultKind::DamagedLog, CHECKING, place(file, offset), cause)
+    fault(place(file, offset), cause)
+}
+
+fn fault(place: String, cause: impl std::fmt::Display) -> Fault {
+    Fault::of(FaultKind::DamagedLog, CHECKING, place, cause)
 }

@@ -22,10 +22,10 @@ use holdfast_core::node::repair::Fragments;
 use holdfast_core::store::{Fault, FaultKind};
 
 use super::salvage::Salvage;
-use super::segment::{FOLDER, sequence_of};
+use super::segment::{FOLDER, segments};
 use super::witness::{Origin, Witness};
 use super::{NO_ROOM, Wal, WalIdentity, WalOptions};
-use crate::disk::{BLOCK, Buffer, Disk, DiskOp, FileName, read_what_is_left};
+use crate::disk::{BLOCK, Buffer, Disk, DiskOp, FileName, perform, read_what_is_left};
 use crate::numbers::{Reader, put_u32, put_u64};
 
 const MAGIC: &[u8; 8] = b"HFWALOST";
@@ -74,8 +74,8 @@ impl Salvage {
         after: Position,
     ) -> Result<(), Fault> {
         let files = disk.list(FOLDER).map_err(|error| Fault::disk(REBUILDING, FOLDER, error))?;
-        for (file, _) in files.into_iter().filter(|(file, _)| sequence_of(file).is_some()) {
-            perform(disk, DiskOp::Remove { file })?;
+        for (file, _) in segments(&files) {
+            perform(disk, DiskOp::Remove { file }, REBUILDING)?;
         }
         let noted = Witness::peek(disk, &identity).unwrap_or_default().1;
         let may_be_outdated = self.is_copy || noted.are_outdated(Origin::files_on(disk));
@@ -110,10 +110,11 @@ impl Salvage {
         wal.witness(&mut ops);
         wal.perform_all(disk, ops)?;
         let from = Salvage::unfinished_file();
-        match self.tail {
-            Some(_) => perform(disk, DiskOp::Rename { from, to: Salvage::file() }),
-            None => perform(disk, DiskOp::Remove { file: from }),
-        }
+        let op = match self.tail {
+            Some(_) => DiskOp::Rename { from, to: Salvage::file() },
+            None => DiskOp::Remove { file: from },
+        };
+        perform(disk, op, REBUILDING).map(drop)
     }
 
     /// Reads one of the files `new-log`, `lost-entries` and `lost-tail`, of `len` bytes. Damaged
@@ -229,11 +230,6 @@ fn fragment_of(record: &[u8]) -> Option<Fragment> {
 fn replace_file(disk: &dyn Disk, to: FileName, content: Buffer) -> Result<(), Fault> {
     crate::disk::replace_file(disk, to, content)
         .map_err(|(file, error)| Fault::disk(REBUILDING, file.to_string(), error))
-}
-
-fn perform(disk: &dyn Disk, op: DiskOp) -> Result<(), Fault> {
-    let place = op.file().map(FileName::to_string).unwrap_or_default();
-    disk.perform(op).map(drop).map_err(|error| Fault::disk(REBUILDING, place, error))
 }
 
 #[cfg(test)]

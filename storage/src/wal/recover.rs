@@ -2,7 +2,7 @@
 //!
 //! Recovery scans each file that may have entries above the checkpoint, and finds the one chain of
 //! batches. It cuts the batches that were being written when the last run ended, and returns the
-//! rest. Left out: the decision about a single batch ([`classify`](crate::wal::recover::classify)), and the
+//! rest. Left out: where the log ends ([`walk`](crate::wal::recover::walk)), and the
 //! meaning of the batches ([`replay`](crate::wal::recover::replay)).
 //!
 //! Laws:
@@ -22,6 +22,7 @@ mod note;
 pub(super) mod replay;
 pub(super) mod scan;
 pub(super) mod settled;
+pub(super) mod walk;
 
 use std::collections::BTreeMap;
 
@@ -29,19 +30,22 @@ use holdfast_core::entry::{Entry, HardState};
 use holdfast_core::id::{Index, Position, WalSeq};
 use holdfast_core::store::{Fault, FaultKind};
 
-use super::batch::{HEADER, Header, RESTART, VOID, header_crc};
+use super::batch::{HEADER, Header, RESTART, VOID};
 use super::room::reserve::Reserve;
-use super::segment::{self, sequence_of};
+use super::segment::{self, list, segments, sequence_of};
 use super::spares::{Spare, Spares};
 use super::tail::Tail;
 use super::witness::{Reached, Witness};
 use super::{Segment, Wal, WalIdentity, WalOptions};
-use crate::disk::{BLOCK, Buffer, Disk, DiskOp, FileName, NoRoom};
-use classify::{Body, Descriptor, Seen, Verdict, classify};
+use crate::disk::{BLOCK, Buffer, Disk, DiskOp, FileName, NoRoom, perform};
+use classify::Body;
 pub use note::RecoveryNote;
 use replay::Replay;
-use scan::{Scan, scan, survey};
+use scan::{Found, Scan, scan, survey};
 use settled::settled;
+use walk::{Evidence, LogRange, place};
+
+const CLEANING: &str = "cannot clean up the log";
 
 #[derive(Default, Clone, Debug, PartialEq, Eq)]
 pub struct RecoveredLog {
@@ -96,7 +100,7 @@ impl Wal {
         let (_, witnessed) = Witness::read(disk, &files, &identity)?;
         let mut used = witnessed.is_some_and(|reached| reached.seq.0 > 0);
         let mut bytes = Vec::new();
-        for file in files.into_iter().filter(|(file, _)| sequence_of(file).is_some()) {
+        for file in segments(&files) {
             let is_used = |header: &Header| header.seq.0 > 0 || header.first.0 > 1;
             used = used
                 || scan(disk, file, &identity, Index(0), &mut bytes)?.headers.iter().any(is_used);
@@ -117,11 +121,6 @@ pub(super) fn end_if_whole(
     recovery.check(&replay).ok().map(|()| replay.terms.last())
 }
 
-pub(super) fn list(disk: &dyn Disk) -> Result<Vec<(FileName, u64)>, Fault> {
-    disk.list(segment::FOLDER)
-        .map_err(|error| Fault::disk("cannot list the log's files", "wal", error))
-}
-
 struct Recovery<'a> {
     disk: &'a dyn Disk,
     identity: WalIdentity,
@@ -139,17 +138,6 @@ struct Recovery<'a> {
     witnessed: Option<Reached>,
     /// The writes that erase torn batches, if the disk had no room for them.
     refused: Vec<DiskOp>,
-}
-
-/// The range of batches that recovery keeps.
-struct LogRange {
-    start: u64,
-    /// The number of the last batch, plus one.
-    end: u64,
-    /// Why the log ends at `end`: `Torn` or `End`.
-    last: Verdict,
-    /// The number of kept batches whose descriptor should be on disk, but is missing.
-    redescribed: u64,
 }
 
 /// The state of the log that results from replaying its batches.
@@ -198,8 +186,8 @@ impl<'a> Recovery<'a> {
         let (witness, witnessed) = Witness::read(disk, &files, &identity)?;
         let (mut live, mut bare, mut notes, mut next_sequence) = (vec![], vec![], vec![], 1);
         let mut surveys = Vec::new();
-        for file in files.iter().filter(|(file, _)| sequence_of(file).is_some()) {
-            surveys.extend(survey(disk, file.clone(), &identity)?);
+        for file in segments(&files) {
+            surveys.extend(survey(disk, file, &identity)?);
         }
         let mut settled = settled(surveys, after.index);
         let mut reserve = Reserve::new(options.reserve_bytes);
@@ -214,12 +202,12 @@ impl<'a> Recovery<'a> {
                 if scan.head.is_some() { live.push(scan) } else { bare.push(scan) }
             } else if file.is_unfinished() {
                 notes.push(RecoveryNote::Unfinished { file: file.clone() });
-                perform(disk, DiskOp::Remove { file })?;
+                perform(disk, DiskOp::Remove { file }, CLEANING)?;
             } else if file == Reserve::file() && !reserve.find(len) {
-                perform(disk, DiskOp::Remove { file })?;
+                perform(disk, DiskOp::Remove { file }, CLEANING)?;
             }
         }
-        live.sort_by_key(first_number);
+        live.sort_by_key(Scan::first_number);
         Ok(Recovery {
             disk,
             identity,
@@ -236,21 +224,13 @@ impl<'a> Recovery<'a> {
         })
     }
 
-    /// Maps the number of each batch in the files with a header to its file's position in `live`.
-    fn batches(&self) -> Result<BTreeMap<u64, usize>, Fault> {
+    /// The batches in the files with a header by their numbers, each with its file.
+    fn batches(&self) -> Result<BTreeMap<u64, (&Scan, &Found)>, Fault> {
         let mut batches = BTreeMap::new();
-        for (at, scan) in self.live.iter().enumerate() {
-            for number in scan.found.keys() {
-                if let Some(other) = batches.insert(*number, at) {
-                    let other = &self.live[other].file;
-                    let cause = format!("batch {number} is in {other}, too: one of them is a copy");
-                    return Err(Fault::of(
-                        FaultKind::DamagedLog,
-                        "cannot read the log",
-                        scan.file.to_string(),
-                        cause,
-                    ));
-                }
+        for (number, batch @ (scan, _)) in self.live.iter().flat_map(Scan::batches) {
+            if let Some((Scan { file: other, .. }, _)) = batches.insert(number, batch) {
+                let cause = format!("batch {number} is in {other}, too: one of them is a copy");
+                return Err(scan::damaged(&scan.file, cause));
             }
         }
         Ok(batches)
@@ -267,76 +247,40 @@ impl<'a> Recovery<'a> {
         let shown: BTreeMap<(u64, u32), &Header> =
             shown.map(|header| ((header.number, header.chain), header)).collect();
         let behind = |number: u64, chain| shown.get(&(number.checked_add(1)?, chain)).copied();
-        let mut next = behind(number, newest.map_or(0, |newest| header_crc(&newest.encode())));
+        let mut next = behind(number, newest.map_or(0, Header::crc));
         while let Some(header) = next {
             strays.push(header);
-            next = behind(header.number, header_crc(&header.encode()));
+            next = behind(header.number, header.crc());
         }
         strays
     }
 
-    fn find_valid_range(&mut self) -> Result<LogRange, Fault> {
+    /// Finds the batches that belong to the log. Refuses a log with damage (law 1).
+    fn find_valid_range(&self) -> Result<LogRange, Fault> {
         let batches = self.batches()?;
-        let newest = batches.last_key_value();
-        let newest = newest.map(|(number, at)| &self.live[*at].found[number].header);
-        let strays = self.headerless_batches(newest);
-        let own = self.live.iter().flat_map(|scan| scan.found.values());
-        let own = own.map(|found| &found.header);
-        let proven = own.chain(strays.iter().copied()).map(|header| header.watermark);
-        let proven = proven.fold(self.witnessed.map_or(0, |reached| reached.number), u64::max);
-        let newest = newest.into_iter().chain(strays).map(|header| header.number);
-        let newest = newest.fold(0, u64::max);
-        let start = self.live.first().map_or(1, first_number);
-        let mut chain =
-            self.live.first().and_then(|scan| scan.head.as_ref()).map_or(0, |head| head.chain);
-        let (mut number, mut redescribed) = (start, 0);
-        loop {
-            let at = batches.get(&number).copied();
-            let found = at.map(|at| &self.live[at].found[&number]);
-            let begun = || self.place(number).is_some_and(|(scan, at)| scan.begun.contains(&at));
-            let body = match found {
-                Some(found) => found.body,
-                None if begun() => Body::Broken,
-                None => Body::Absent,
-            };
-            let seen = Seen {
-                body,
-                descriptor: found.map_or(Descriptor::Absent, |found| found.descriptor),
-                chained: found.is_none_or(|found| found.header.chain == chain),
-                proven: number <= proven,
-                later: newest > number,
-            };
-            match classify(seen) {
-                Verdict::Good => {}
-                Verdict::KeepAndDescribe => {
-                    let scan = at.map(|at| &self.live[at]);
-                    redescribed += u64::from(scan.is_some_and(|scan| scan.has_described(number)));
-                }
-                Verdict::Damaged => return Err(self.rot(number, &batches, seen)),
-                last => {
-                    self.check_length(number)?;
-                    return Ok(LogRange { start, end: number, last, redescribed });
-                }
-            }
-            chain = header_crc(&found.expect("only a found batch is kept").header.encode());
-            number += 1;
+        let strays =
+            self.headerless_batches(batches.values().next_back().map(|(_, it)| &it.header));
+        let evidence = Evidence { live: &self.live, batches, strays, witnessed: self.witnessed };
+        let head = self.live.first().and_then(|scan| scan.head.as_ref());
+        let (start, chain) = head.map_or((1, 0), |head| (head.first_number, head.chain));
+        let range = evidence.walk(start, chain);
+        match range.damage {
+            Some((number, body)) => Err(self.rot(number, body, &evidence)),
+            None => self.check_length(range.end).map(|()| range),
         }
     }
 
-    fn rot(&self, number: u64, batches: &BTreeMap<u64, usize>, seen: Seen) -> Fault {
-        let own = batches.get(&number).map(|at| &self.live[*at]);
+    fn rot(&self, number: u64, body: Body, Evidence { batches, .. }: &Evidence<'_>) -> Fault {
         let before = batches.range(..number).next_back();
-        let last = before.map(|(number, at)| self.live[*at].found[number].header.last().index.0);
-        let after = batches.range(number + 1..).next();
-        let next = after.map(|(number, at)| self.live[*at].found[number].header.first.0);
-        let (first, last, place) = match own {
-            Some(scan) => {
-                let header = &scan.found[&number].header;
+        let last = before.map(|(_, (_, found))| found.header.last().index.0);
+        let next = batches.range(number + 1..).next().map(|(_, (_, found))| found.header.first.0);
+        let (first, last, place) = match batches.get(&number) {
+            Some((scan, Found { header, .. })) => {
                 let place = format!("{} at {}", scan.file, header.offset);
                 (Some(header.first.0), Some(header.last().index.0), place)
             }
             None => {
-                if let Some(fault) = self.lost_file().filter(|_| after.is_none()) {
+                if let Some(fault) = self.lost_file().filter(|_| next.is_none()) {
                     return fault;
                 }
                 (last.map(|last| last + 1), next.map(|next| next - 1), self.place_behind(number))
@@ -350,13 +294,13 @@ impl<'a> Recovery<'a> {
             (Some(first), None) => format!("entries from {first} on are lost"),
             _ => String::from("which entries are lost is not known"),
         };
-        let what = match seen.body {
+        let what = match body {
             Body::Whole => "does not follow the batch before it: a write was lost or went astray",
             Body::Broken => "was durable and is damaged now",
             Body::Absent => "was durable and is missing now",
         };
         let cause = format!("batch {number} {what}; {lost}. Replace the disk if it reports errors");
-        Fault::of(FaultKind::DamagedLog, "cannot recover the log", place, cause)
+        refusal(place, cause)
     }
 
     /// Refuses a log whose witness file (`wal/end`) is lost, if a further segment may have existed.
@@ -364,8 +308,7 @@ impl<'a> Recovery<'a> {
         let Some(scan) = self.live.last().filter(|_| self.witnessed.is_none()) else {
             return Ok(());
         };
-        let had_witness = scan.head.as_ref().is_some_and(|head| head.has_witness);
-        if !had_witness || scan.found.is_empty() || !scan.may_have_ended() {
+        if !scan.has_witness() || scan.found.is_empty() || !scan.may_have_ended() {
             return Ok(());
         }
         let cause = format!(
@@ -373,12 +316,7 @@ impl<'a> Recovery<'a> {
              may be lost. Put the files back if they were moved",
             scan.file
         );
-        Err(Fault::of(
-            FaultKind::DamagedLog,
-            "cannot recover the log",
-            Witness::file().to_string(),
-            cause,
-        ))
+        Err(refusal(Witness::file(), cause))
     }
 
     /// Recreates a lost witness file (`wal/end`) before any descriptor is written. Otherwise, after
@@ -386,12 +324,11 @@ impl<'a> Recovery<'a> {
     /// one is missing.
     fn restore_witness(&mut self, newest: &Header) -> Result<(), Fault> {
         let has_it = |scan: &&Scan| scan.found.contains_key(&newest.number);
-        let had_one = |scan: &&Scan| scan.head.as_ref().is_some_and(|head| head.has_witness);
-        let scan = self.live.iter().find(has_it).filter(had_one);
+        let scan = self.live.iter().find(has_it).filter(|scan| scan.has_witness());
         let Some(scan) = scan.filter(|_| self.witnessed.is_none()) else { return Ok(()) };
         // A killed process may have written these files without a sync.
         for Scan { file, .. } in self.live.iter().rev().take(2) {
-            perform(self.disk, DiskOp::Write { file: file.clone(), parts: vec![], sync: true })?;
+            perform(self.disk, DiskOp::sync(file.clone()), CLEANING)?;
         }
         let reached = Reached::of(newest, scan.sequence);
         self.witness.restore(self.disk, &self.identity, reached, &mut self.reserve)
@@ -400,7 +337,7 @@ impl<'a> Recovery<'a> {
     /// The fault if the witness file (`wal/end`) names a segment that the log lacks.
     fn lost_file(&self) -> Option<Fault> {
         let Reached { number, sequence, last, .. } = self.witnessed?;
-        let is_later = |scan: &Scan| scan.sequence == sequence || first_number(scan) > number;
+        let is_later = |scan: &Scan| scan.sequence == sequence || scan.first_number() > number;
         if self.live.iter().any(is_later) {
             return None;
         }
@@ -410,18 +347,13 @@ impl<'a> Recovery<'a> {
             "{what} was durable and is missing now, so acknowledged writes are lost; the log went \
              at least up to entry {last}. Put the file back if it was moved"
         );
-        Some(Fault::of(
-            FaultKind::DamagedLog,
-            "cannot recover the log",
-            segment::file_name(sequence).to_string(),
-            cause,
-        ))
+        Some(refusal(segment::file_name(sequence), cause))
     }
 
     /// Refuses the log if the file that would hold batch `number` is truncated: the log only seems
     /// to end there, and more batches may have followed.
     fn check_length(&self, number: u64) -> Result<(), Fault> {
-        let place = self.place(number).filter(|(scan, _)| scan.len < scan.geometry.len);
+        let place = place(&self.live, number).filter(|(scan, _)| scan.len < scan.geometry.len);
         let Some((scan, _)) = place else { return Ok(()) };
         let cause = format!(
             "it has been truncated to {} of {} bytes: what came behind batch {} is lost, if there was anything",
@@ -429,36 +361,21 @@ impl<'a> Recovery<'a> {
             scan.geometry.len,
             number - 1
         );
-        Err(Fault::of(
-            FaultKind::DamagedLog,
-            "cannot recover the log",
-            scan.file.to_string(),
-            cause,
-        ))
-    }
-
-    /// The file and the offset where batch `number` should begin. No complete header of that batch
-    /// was found.
-    fn place(&self, number: u64) -> Option<(&Scan, u64)> {
-        let scan = self.live.iter().rev().find(|scan| first_number(scan) <= number)?;
-        let before = scan.found.range(..number).next_back();
-        Some((scan, before.map_or(scan.geometry.data, |(_, found)| end_of(&found.header))))
+        Err(refusal(&scan.file, cause))
     }
 
     fn place_behind(&self, number: u64) -> String {
-        let place = self.place(number);
+        let place = place(&self.live, number);
         place.map_or(segment::FOLDER.into(), |(scan, at)| format!("{} at {at}", scan.file))
     }
 
     fn note_cut(&mut self, judgement: &LogRange) {
-        if judgement.last != Verdict::Torn {
+        if !judgement.is_torn {
             return;
         }
         let number = judgement.end;
-        let gone = |scan: &Scan| -> Vec<Header> {
-            scan.found.range(number..).map(|(_, found)| found.header.clone()).collect()
-        };
-        let gone: Vec<Header> = self.live.iter().chain(&self.bare).flat_map(gone).collect();
+        let headers = self.live.iter().chain(&self.bare).flat_map(Scan::found_headers);
+        let gone: Vec<&Header> = headers.filter(|header| header.number >= number).collect();
         let complete = gone.iter().any(|header| header.number == number);
         let first = gone.iter().filter(|header| header.count > 0).map(|header| header.first).min();
         let last = gone.iter().map(|header| header.last().index).max();
@@ -502,8 +419,7 @@ impl<'a> Recovery<'a> {
         // a header: if a power failure brought an old header back, a segment that the log has given
         // up would come back with it.
         for scan in self.live.iter().rev().take(2).chain(&self.bare) {
-            let (file, parts) = (scan.file.clone(), Vec::new());
-            perform(self.disk, DiskOp::Write { file, parts, sync: true })?;
+            perform(self.disk, DiskOp::sync(scan.file.clone()), CLEANING)?;
         }
         Ok(())
     }
@@ -515,7 +431,7 @@ impl<'a> Recovery<'a> {
         match done.map_err(NoRoom::take) {
             Ok(_) => {}
             Err(Ok(refused)) => self.refused.push(refused.into_order()),
-            Err(Err(error)) => return Err(Fault::disk("cannot clean up the log", place, error)),
+            Err(Err(error)) => return Err(Fault::disk(CLEANING, place, error)),
         }
         Ok(())
     }
@@ -529,7 +445,7 @@ impl<'a> Recovery<'a> {
                 spares.add(spare);
             } else {
                 self.refused.retain(|op| op.file() != Some(&scan.file));
-                perform(self.disk, DiskOp::Remove { file: scan.file })?;
+                perform(self.disk, DiskOp::Remove { file: scan.file }, CLEANING)?;
             }
         }
         Ok(spares)
@@ -561,7 +477,7 @@ impl<'a> Recovery<'a> {
             terms: replay.terms,
             spans: replay.spans,
             next_number: newest.number + 1,
-            chain: header_crc(&newest.encode()),
+            chain: newest.crc(),
             durable: newest.number,
             synced: newest.seq,
             next_seq: newest.seq.next(),
@@ -581,12 +497,7 @@ impl<'a> Recovery<'a> {
         let (Some(first), Some(newest)) = (headers.first(), headers.last().cloned()) else {
             let cause = "the log is missing or holds no batch, and there is a checkpoint: put the \
                          files back if they were moved";
-            return Err(Fault::of(
-                FaultKind::DamagedLog,
-                "cannot recover the log",
-                segment::FOLDER,
-                cause,
-            ));
+            return Err(refusal(segment::FOLDER, cause));
         };
         let undone: Vec<bool> =
             (0..headers.len()).map(|nth| self.is_undone(&headers[nth..])).collect();
@@ -607,12 +518,12 @@ impl<'a> Recovery<'a> {
                 if found.header.flags & RESTART == 0 {
                     replay.batch(found, scan.sequence)?;
                 } else {
-                    replay.restart(restart_place(&found.header));
+                    replay.restart(found.header.before());
                 }
             }
         }
         if voided {
-            self.notes.push(RecoveryNote::RestartVoid { at: restart_place(&newest) });
+            self.notes.push(RecoveryNote::RestartVoid { at: newest.before() });
         }
         Ok(Replayed { replay, newest, commit, voided })
     }
@@ -622,7 +533,7 @@ impl<'a> Recovery<'a> {
     /// older than the snapshot.
     fn is_undone(&self, batches: &[Header]) -> bool {
         let restart = batches[0].flags & RESTART != 0;
-        let above = restart_place(&batches[0]).index > self.after.index;
+        let above = batches[0].before().index > self.after.index;
         restart && batches.get(1).map_or(above, |next| next.flags & VOID != 0)
     }
 
@@ -645,7 +556,7 @@ impl<'a> Recovery<'a> {
             return Ok(());
         };
         let cause = format!("the checkpoint is at {after}; the log does not meet it: {cause}");
-        Err(Fault::of(FaultKind::DamagedLog, "cannot recover the log", segment::FOLDER, cause))
+        Err(refusal(segment::FOLDER, cause))
     }
 
     fn segments(&self) -> std::collections::VecDeque<Segment> {
@@ -702,23 +613,8 @@ fn parts_to_clean(scan: &mut Scan, start: u64, end: u64, whole_lap: bool) -> Vec
     parts
 }
 
-fn perform(disk: &dyn Disk, op: DiskOp) -> Result<(), Fault> {
-    let place = op.file().map(FileName::to_string).unwrap_or_default();
-    let done = disk.perform(op);
-    done.map(|_| ()).map_err(|error| Fault::disk("cannot clean up the log", place, error))
-}
-
-/// The position after which the log continues, according to a restart batch.
-fn restart_place(header: &Header) -> Position {
-    Position { index: Index(header.first.0 - 1), term: header.prev_term }
-}
-
-fn first_number(scan: &Scan) -> u64 {
-    scan.head.as_ref().map_or(u64::MAX, |head| head.first_number)
-}
-
-fn end_of(header: &Header) -> u64 {
-    header.offset + header.extent()
+fn refusal(place: impl ToString, cause: impl std::fmt::Display) -> Fault {
+    Fault::of(FaultKind::DamagedLog, "cannot recover the log", place.to_string(), cause)
 }
 
 /// For fuzzing: recovers a log from files with any content. If recovery accepts the files, it must

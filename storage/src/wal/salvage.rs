@@ -2,7 +2,7 @@
 //!
 //! Changes nothing. Leaves out how a new log is made of the result ([`rebuild`](super::rebuild)).
 //!
-//! [`remains`] finds the end of the log. The header of its last batch has the term, the vote and the last entry. If that
+//! The header of the log's last batch has the term, the vote and the last entry. If that
 //! header is gone, the witness file (`wal/end`) has the term and the vote. The member may then have
 //! acknowledged any entry up to the end of that term. Without the witness there is no result.
 //!
@@ -27,8 +27,8 @@ use holdfast_core::node::repair::{Fragments, UNKNOWN_END};
 use holdfast_core::store::Fault;
 
 use super::WalIdentity;
-use super::batch::{Header, header_crc};
-use super::segment::FOLDER;
+use super::batch::Header;
+use super::segment::list;
 use super::witness::Witness;
 use crate::disk::Disk;
 use remains::{Batch, Remains};
@@ -57,9 +57,7 @@ pub fn salvage(
     identity: WalIdentity,
     after: Position,
 ) -> Result<Option<Salvage>, Fault> {
-    let files = disk
-        .list(FOLDER)
-        .map_err(|error| Fault::disk("cannot list the log's files", FOLDER, error))?;
+    let files = list(disk)?;
     let Some(witnessed) = Witness::read(disk, &files, &identity)?.1 else { return Ok(None) };
     // Also read the checkpoint's last entry, because the next entry must follow its term.
     let skipped = Index(after.index.0.saturating_sub(1));
@@ -67,7 +65,7 @@ pub fn salvage(
     let (batches, last) = (&remains.batches, remains.last());
     let is_chained = |(number, batch): (&u64, &Batch)| {
         let before = number.checked_sub(1).and_then(|before| batches.get(&before));
-        before.is_none_or(|before| header_crc(&before.header.encode()) == batch.header.chain)
+        before.is_none_or(|before| before.header.crc() == batch.header.chain)
     };
     // A log that ends before its checkpoint is an older copy. Its witness file is then outdated, too.
     if last.is_some_and(|last| last.header.last().index < after.index) {
@@ -91,7 +89,7 @@ pub fn salvage(
 fn fragments_of(batches: &mut [Batch]) -> Fragments {
     let mut fragments = Fragments::default();
     for Batch { header, entries, .. } in batches {
-        let mut before = Position { term: header.prev_term, index: Index(header.first.0 - 1) };
+        let mut before = header.before();
         for entry in entries.drain(..) {
             let follows = before.index.next() == entry.at.index;
             let prev_term = if follows { before.term } else { entry.at.term };

@@ -21,9 +21,10 @@
 //! batches.
 
 use holdfast_core::id::{ClusterId, Incarnation, Index, MemberId};
+use holdfast_core::store::Fault;
 
 use super::batch::{FORMAT, HEADER, Reader, Writer};
-use crate::disk::{BLOCK, FileName};
+use crate::disk::{BLOCK, Disk, FileName};
 
 pub(super) const FOLDER: &str = "wal";
 /// The shortest file that has room for a batch. Any shorter file has been truncated.
@@ -51,6 +52,16 @@ pub(crate) fn new_name(sequence: u64) -> FileName {
 pub(crate) fn sequence_of(file: &FileName) -> Option<u64> {
     let sequence = u64::from_str_radix(file.name().strip_suffix(".seg")?, 16).ok()?;
     (file_name(sequence) == *file).then_some(sequence)
+}
+
+/// All files in the folder of the log, with their lengths.
+pub(super) fn list(disk: &dyn Disk) -> Result<Vec<(FileName, u64)>, Fault> {
+    disk.list(FOLDER).map_err(|error| Fault::disk("cannot list the log's files", FOLDER, error))
+}
+
+/// The segments among `files`.
+pub(super) fn segments(files: &[(FileName, u64)]) -> impl Iterator<Item = (FileName, u64)> {
+    files.iter().filter(|(file, _)| sequence_of(file).is_some()).cloned()
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

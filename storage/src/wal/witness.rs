@@ -32,9 +32,10 @@ use std::io;
 
 use holdfast_core::entry::HardState;
 use holdfast_core::id::{ClusterId, Index, MemberId, Term, WalSeq};
-use holdfast_core::store::{Fault, FaultKind};
+use holdfast_core::store::Fault;
 
 use super::batch::{Header, Reader, Writer};
+use super::recover::scan::newer_format;
 use super::room::reserve::Reserve;
 use super::segment::FOLDER;
 use super::{Purpose, Wal, WalIdentity};
@@ -118,16 +119,7 @@ impl Content {
             return Ok(None);
         }
         if format != FORMAT {
-            let cause = format!(
-                "it is of format {format}, this program reads format {FORMAT}: use the version \
-                 that wrote it"
-            );
-            return Err(Fault::of(
-                FaultKind::NewerFormat,
-                "cannot read the log",
-                Witness::file().to_string(),
-                cause,
-            ));
+            return Err(newer_format(&Witness::file(), format, FORMAT));
         }
         let owner = (ClusterId(reader.u64()), MemberId(reader.u64()));
         let (number, sequence) = (reader.u64(), reader.u64());

@@ -17,7 +17,7 @@ use crate::disk::{Disk, FileName};
 use crate::wal::WalIdentity;
 use crate::wal::recover::classify::Body;
 use crate::wal::recover::scan::{Found, Scan, scan};
-use crate::wal::segment::{FOLDER, sequence_of};
+use crate::wal::segment::{self, FOLDER};
 
 impl LogInspection {
     /// The log files that a salvage of the checkpoint at `at` does not need, with their lengths.
@@ -30,7 +30,7 @@ impl LogInspection {
         let identity = WalIdentity { cluster, member, incarnation: Incarnation(1), boot: 0 };
         let files = disk.list(FOLDER).map_err(|error| Fault::disk(CHECKING, FOLDER, error))?;
         let (mut scans, mut bytes) = (Vec::new(), Vec::new());
-        for file in files.into_iter().filter(|(file, _)| sequence_of(file).is_some()) {
+        for file in segment::segments(&files) {
             scans.push(scan(disk, file, &identity, Index(u64::MAX), &mut bytes)?);
         }
         // Files without a header sort first: unused (spare) files, and damaged segments.
@@ -40,7 +40,7 @@ impl LogInspection {
             return Ok(Vec::new());
         }
         let is_included = |scan: &&Scan| {
-            let mut headers = scan.found.values().map(|found| &found.header).chain(&scan.headers);
+            let mut headers = scan.found_headers().chain(&scan.headers);
             headers.all(|header| header.last().index <= at.index)
         };
         let begins_in_time = |scan: &Scan| {

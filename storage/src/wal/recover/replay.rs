@@ -34,8 +34,8 @@ pub(crate) struct Replay {
 impl Replay {
     /// Begins with the first batch of the log. Its header has the term of the entry before it.
     pub(crate) fn new(first: &Header) -> Replay {
-        let base = Position { index: Index(first.first.0 - 1), term: first.prev_term };
-        Replay { terms: Terms::new(base), spans: Spans::default(), entries: BTreeMap::new() }
+        let terms = Terms::new(first.before());
+        Replay { terms, spans: Spans::default(), entries: BTreeMap::new() }
     }
 
     /// Adds the next batch with its entries. `sequence` is the number of its file.

@@ -18,8 +18,10 @@
 //! `head` is the new header, and `found` has one broken batch, or none.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::io;
 
+use bytes::Bytes;
 use holdfast_core::entry::Entry;
 use holdfast_core::id::{Index, Position};
 use holdfast_core::store::{Fault, FaultKind};
@@ -27,12 +29,14 @@ use holdfast_core::store::{Fault, FaultKind};
 use super::classify::{Body, Descriptor};
 use crate::disk::{BLOCK, Disk, FileName, read_what_is_left, unreadable};
 use crate::wal::batch::{HEADER, Header};
-use crate::wal::segment::{Geometry, LANES, SLOTS, SegmentHeader, Unreadable, sequence_of};
+use crate::wal::segment::{
+    Geometry, LANES, LEN_MIN, SLOTS, SegmentHeader, Unreadable, sequence_of,
+};
 use crate::wal::{WalIdentity, batch};
 
 const BLOCK_BYTES: u64 = BLOCK as u64;
 
-const SHORTEST_BLOCKS: u64 = 7;
+const READING: &str = "cannot read the log";
 
 /// A batch that a header or a descriptor in the file describes.
 #[derive(Clone, Debug)]
@@ -43,15 +47,31 @@ pub(crate) struct Found {
     pub body: Body,
     /// Its state in the directory.
     pub descriptor: Descriptor,
-    /// Its entries above the checkpoint, if the body is whole.
+    /// Its entries above the checkpoint. Only [`scan_damaged`] keeps those of a broken body.
     pub entries: Vec<Entry>,
+    /// The data of its damaged entries above the checkpoint. Any byte may be wrong.
+    pub unverified: Vec<(Index, Bytes)>,
     /// The first position of each term among its entries.
     pub runs: Vec<Position>,
 }
 
 impl Found {
     fn new(header: Header, body: Body, descriptor: Descriptor) -> Found {
-        Found { header, body, descriptor, entries: Vec::new(), runs: Vec::new() }
+        let (entries, unverified, runs) = Default::default();
+        Found { header, body, descriptor, entries, unverified, runs }
+    }
+
+    /// Keeps what is left of the records of a broken body. `bytes` is the whole file.
+    fn keep_remains(&mut self, bytes: &[u8], after: Index) {
+        let body = bytes.get(self.header.offset as usize + HEADER..).unwrap_or_default();
+        let body = &body[..body.len().min(self.header.body_len as usize)];
+        for (index, record) in batch::damaged_records(&self.header, body) {
+            match record {
+                _ if index <= after => {}
+                Ok(entry) => self.entries.push(entry),
+                Err(data) => self.unverified.push((index, Bytes::copy_from_slice(data))),
+            }
+        }
     }
 
     fn keep(&mut self, entries: Vec<Entry>, after: Index) {
@@ -98,20 +118,19 @@ pub(crate) fn scan(
         let cause = format!(
             "it has been truncated to {len} bytes, and with its header everything in it is lost"
         );
-        Fault::of(FaultKind::DamagedLog, "cannot read the log", file.to_string(), cause)
+        damaged(&file, cause)
     })?;
     bytes.resize(usize::try_from(len).expect("a file read whole fits the memory"), 0);
     let read = read_whole(disk, &file, geometry.data, bytes);
-    read.map_err(|error| {
-        unreadable(&error, FaultKind::DamagedLog).at("cannot read the log", file.to_string())
-    })?;
+    read.map_err(|error| unreadable(&error, FaultKind::DamagedLog).at(READING, file.to_string()))?;
     let mut scan = begin((file, len), geometry, identity, bytes)?;
     scan.read_batches(bytes, after);
     scan.read_directory();
     Ok(scan)
 }
 
-/// Like [`scan`], but treats all unreadable blocks as zeros, and accepts any length.
+/// Like [`scan`], but treats all unreadable blocks as zeros, accepts any length, and keeps the
+/// readable records of broken batches.
 pub(crate) fn scan_damaged(
     disk: &dyn Disk,
     (file, len): (FileName, u64),
@@ -119,22 +138,29 @@ pub(crate) fn scan_damaged(
     after: Index,
     bytes: &mut Vec<u8>,
 ) -> Result<Scan, Fault> {
-    let whole = (len - len % BLOCK_BYTES).max(SHORTEST_BLOCKS * BLOCK_BYTES);
-    let geometry = Geometry::of(whole).ok_or_else(|| {
-        Fault::of(
-            FaultKind::DamagedLog,
-            "cannot read the log",
-            file.to_string(),
-            "it is too long for a segment",
-        )
-    })?;
+    let whole = (len - len % BLOCK_BYTES).max(LEN_MIN);
+    let geometry =
+        Geometry::of(whole).ok_or_else(|| damaged(&file, "it is too long for a segment"))?;
     bytes.clear();
     bytes.resize(len.max(whole) as usize, 0);
     read_what_is_left(disk, &file, &mut bytes[..len as usize]);
     let mut scan = begin((file, len), geometry, identity, bytes)?;
     scan.read_batches(bytes, after);
     scan.read_directory();
+    let broken = scan.found.values_mut().filter(|found| found.body != Body::Whole);
+    broken.for_each(|found| found.keep_remains(bytes, after));
     Ok(scan)
+}
+
+pub(super) fn damaged(file: &FileName, cause: impl Display) -> Fault {
+    Fault::of(FaultKind::DamagedLog, READING, file.to_string(), cause)
+}
+
+pub(crate) fn newer_format(file: &FileName, found: u32, known: u32) -> Fault {
+    let cause = format!(
+        "it is of format {found}, this program reads format {known}: use the version that wrote it"
+    );
+    Fault::of(FaultKind::NewerFormat, READING, file.to_string(), cause)
 }
 
 /// Reads a whole file. Unreadable blocks of the data area, which begins at offset `data`, become
@@ -208,17 +234,7 @@ fn read_head(bytes: &[u8], file: &FileName, sequence: u64) -> Result<Option<Segm
             }
             Err(Unreadable::Nothing) => {}
             Err(Unreadable::Version(version)) => {
-                let cause = format!(
-                    "it is of format {version}, this program reads format {}: use the version that \
-                     wrote it",
-                    batch::FORMAT
-                );
-                return Err(Fault::of(
-                    FaultKind::NewerFormat,
-                    "cannot read the log",
-                    file.to_string(),
-                    cause,
-                ));
+                return Err(newer_format(file, version, batch::FORMAT.into()));
             }
         }
     }
@@ -238,10 +254,29 @@ fn check_identity(
          directory is another member's, or the member's name or URLs have changed",
         head.member, head.cluster, identity.member, identity.cluster
     );
-    Err(Fault::of(FaultKind::Setting, "cannot read the log", file.to_string(), cause))
+    Err(Fault::of(FaultKind::Setting, READING, file.to_string(), cause))
 }
 
 impl Scan {
+    /// The number of the file's first batch; 0 if the file has no header.
+    pub(crate) fn first_number(&self) -> u64 {
+        self.head.as_ref().map_or(0, |head| head.first_number)
+    }
+
+    /// Whether the release that wrote the file keeps a witness file (`wal/end`).
+    pub(crate) fn has_witness(&self) -> bool {
+        self.head.as_ref().is_some_and(|head| head.has_witness)
+    }
+
+    /// The batches with their numbers, each with this file.
+    pub(crate) fn batches(&self) -> impl Iterator<Item = (u64, (&Scan, &Found))> {
+        self.found.iter().map(move |(number, found)| (*number, (self, found)))
+    }
+
+    pub(crate) fn found_headers(&self) -> impl Iterator<Item = &Header> {
+        self.found.values().map(|found| &found.header)
+    }
+
     /// Whether a header that was found in this file belongs to the file's current use, and has a
     /// possible offset and number.
     fn is_own(&self, header: &Header) -> bool {
@@ -311,7 +346,7 @@ impl Scan {
     /// Whether a batch's descriptor was written. A directory block is written with the batch that
     /// fills it.
     pub(crate) fn has_described(&self, number: u64) -> bool {
-        let first = self.head.as_ref().map_or(0, |head| head.first_number);
+        let first = self.first_number();
         let nth = number - first;
         let last = nth - nth % (LANES * SLOTS) + LANES * (SLOTS - 1) + nth % LANES;
         self.found.contains_key(&(first + last))
@@ -322,7 +357,7 @@ impl Scan {
     /// same if its last batch completes a group of descriptors, or is one of the three before that
     /// and a recovery has just written the other descriptors.
     pub(crate) fn may_have_ended(&self) -> bool {
-        let first = self.head.as_ref().map_or(0, |head| head.first_number);
+        let first = self.first_number();
         let fills_block = |number: u64| (number - first) % (LANES * SLOTS) >= LANES * (SLOTS - 1);
         let mut newest = self.found.iter().rev();
         let telling = [newest.clone().next(), newest.find(|(number, _)| !fills_block(**number))];
@@ -332,11 +367,9 @@ impl Scan {
 
     /// The number of batches since the file was last reused, and the offset where they end.
     pub(crate) fn extent(&self) -> (u64, u64) {
-        let first = self.head.as_ref().map_or(0, |head| head.first_number);
+        let first = self.first_number();
         let last = self.found.values().next_back().map(|found| &found.header);
-        last.map_or((0, self.geometry.data), |last| {
-            (last.number + 1 - first, last.offset + last.extent())
-        })
+        last.map_or((0, self.geometry.data), |last| (last.number + 1 - first, last.end()))
     }
 
     /// All intact descriptors in the directory, including those from earlier uses of the file.

@@ -21,13 +21,13 @@ use holdfast_core::id::{Index, Position};
 
 use super::classify::{Body, Descriptor};
 use super::scan::{Found, Scan};
-use crate::wal::batch::{Header, header_crc};
+use crate::wal::batch::Header;
 
 /// Selects the files that need not be read completely, keyed by the number in their names.
 pub(crate) fn settled(mut surveys: Vec<Scan>, after: Index) -> BTreeMap<u64, Scan> {
-    surveys.sort_by_key(|scan| scan.head.as_ref().map(|head| head.first_number));
-    let marks = surveys.iter().flat_map(|scan| scan.found.values());
-    let proven = marks.map(|found| found.header.watermark).max().unwrap_or(0);
+    surveys.sort_by_key(Scan::first_number);
+    let headers = surveys.iter().flat_map(Scan::found_headers);
+    let proven = headers.map(|header| header.watermark).max().unwrap_or(0);
     let mut settled = BTreeMap::new();
     let mut files = surveys.into_iter().peekable();
     while let (Some(mut scan), Some(next)) = (files.next(), files.peek()) {
@@ -50,7 +50,7 @@ fn is_linked(scan: &Scan, next: &Scan) -> bool {
         && numbers.all(|number| {
             let header = scan.found.get(&number).map(|found| &found.header);
             let fits = header.is_some_and(|header| header.chain == chain);
-            chain = header.map_or(0, |header| header_crc(&header.encode()));
+            chain = header.map_or(0, Header::crc);
             fits
         })
         && chain == next.chain

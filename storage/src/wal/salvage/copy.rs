@@ -22,14 +22,14 @@ use holdfast_core::entry::HardState;
 use holdfast_core::id::{Index, Position, Term};
 use holdfast_core::store::Fault;
 
-use super::remains::{Batch, batches_of};
+use super::remains::{Batch, batches_of, read_segments};
 use super::{Salvage, fragments_of};
 use crate::disk::{BLOCK, Disk, FileName};
-use crate::wal::batch::{HEADER, Header, header_crc};
+use crate::wal::batch::{HEADER, Header};
 use crate::wal::recover::classify::Body;
+use crate::wal::recover::end_if_whole;
 use crate::wal::recover::scan::{Scan, scan_damaged};
-use crate::wal::recover::{end_if_whole, list};
-use crate::wal::segment::{Geometry, LANES, SegmentHeader, sequence_of};
+use crate::wal::segment::{Geometry, LANES, SegmentHeader, list, segments};
 use crate::wal::witness::{Origin, Reached, Witness};
 use crate::wal::{WalIdentity, WalOptions};
 
@@ -79,9 +79,7 @@ impl<'a> CopiedLog<'a> {
     }
 
     pub fn segments(&self) -> Result<Vec<(FileName, u64)>, Fault> {
-        let mut files = list(self.disk)?;
-        files.retain(|(file, _)| sequence_of(file).is_some());
-        Ok(files)
+        Ok(segments(&list(self.disk)?).collect())
     }
 
     /// Whether a segment is newer than the [`witness`](crate::wal::witness) file: it has an
@@ -95,7 +93,7 @@ impl<'a> CopiedLog<'a> {
             let Some(first) = self.first_number_if_later(&file.0) else { continue };
             let scan =
                 scan_damaged(self.disk, file, &self.identity, Index(u64::MAX), &mut Vec::new())?;
-            if self.is_stopped || scan.found.values().any(|found| found.header.watermark >= first) {
+            if self.is_stopped || scan.found_headers().any(|header| header.watermark >= first) {
                 return Ok(true);
             }
         }
@@ -125,20 +123,18 @@ impl<'a> CopiedLog<'a> {
     /// # Errors
     /// The files are of another member or of a newer release, or cannot be listed.
     pub fn rest(&self, after: Position, newest: Position) -> Result<CopiedRest, Fault> {
-        let (files, mut bytes) = (self.segments()?, Vec::new());
-        let (mut is_damaged, mut headers, mut batches) = (files.is_empty(), Vec::new(), Vec::new());
+        let files = self.segments()?;
+        let (mut is_damaged, mut headers) = (files.is_empty(), Vec::new());
         // Also read the checkpoint's last entry, because the next entry must follow its term.
         let skipped = Index(after.index.0.saturating_sub(1));
-        for file in files {
-            let scan = scan_damaged(self.disk, file, &self.identity, skipped, &mut bytes)?;
-            headers.extend(scan.found.values().map(|found| found.header.clone()));
-            is_damaged |=
-                scan.len < scan.geometry.len || has_rot(&scan, after) && !is_reused(&scan, &bytes);
-            if scan.head.is_some() {
-                batches.extend(batches_of(scan, &bytes, skipped));
-            }
-        }
-        let logs = runs(batches).into_iter().filter_map(|run| self.log_of(run, after));
+        let (live, _) =
+            read_segments((self.disk, &self.identity), &files, skipped, |scan, bytes| {
+                headers.extend(scan.found_headers().cloned());
+                is_damaged |=
+                    scan.len < scan.geometry.len || has_rot(scan, after) && !is_reused(scan, bytes);
+            })?;
+        let logs =
+            runs(batches_of(live).collect()).into_iter().filter_map(|run| self.log_of(run, after));
         let end_of = |left: &Salvage| left.entries.last().map_or(after, |entry| entry.at);
         let best = logs.max_by_key(|(has_witnessed, left)| (*has_witnessed, end_of(left)));
         let lacks_start = best.is_none();
@@ -204,7 +200,7 @@ fn runs(mut batches: Vec<(u64, Batch)>) -> Vec<Vec<Batch>> {
     let mut by_next: BTreeMap<(u64, u32), Vec<Batch>> = BTreeMap::new();
     for (number, batch) in batches {
         let mut run = by_next.remove(&(number, batch.header.chain)).unwrap_or_default();
-        let next = (number.saturating_add(1), header_crc(&batch.header.encode()));
+        let next = (number.saturating_add(1), batch.header.crc());
         run.push(batch);
         by_next.insert(next, run);
     }

@@ -1,11 +1,10 @@
-//! Reads every batch of a log that may be damaged, and finds where the log ends.
+//! Reads every batch of a log that may be damaged.
 //!
 //! A start that salvages its log, `util check` and `util salvage` all read it here, so they agree.
+//! Left out: where the log ends ([`walk`](crate::wal::recover::walk)).
 //!
-//! Law: the log ends before the first batch that is neither intact nor known to have been durable.
-//! The witness file (`wal/end`) and the watermarks of later batches show which batches were durable.
-//!
-//! Worked example: the batches 5 and 8 are damaged, and batch 7 has the watermark 6. The log ends with 7.
+//! Worked example: batch 5 is damaged, and the log ends with batch 7. The result has the batches up
+//! to 7, and batch 5 has those of its entries that pass their own checksums.
 
 use std::collections::BTreeMap;
 
@@ -15,12 +14,12 @@ use holdfast_core::id::Index;
 use holdfast_core::store::Fault;
 
 use crate::disk::{Disk, FileName};
-use crate::numbers::Reader;
 use crate::wal::WalIdentity;
-use crate::wal::batch::{HEADER, Header, RECORD, readable_records};
+use crate::wal::batch::Header;
 use crate::wal::recover::classify::Body;
 use crate::wal::recover::scan::{Found, Scan, scan_damaged};
-use crate::wal::segment::sequence_of;
+use crate::wal::recover::walk::Evidence;
+use crate::wal::segment::segments;
 use crate::wal::witness::Reached;
 
 pub(in crate::wal) struct Remains {
@@ -42,29 +41,21 @@ pub(in crate::wal) struct Batch {
 }
 
 impl Remains {
-    /// Reads the segments among `files`, and keeps the entries above `skipped`. `each` gets every
-    /// segment that has a header, with its bytes.
+    /// Reads the segments as [`read_segments`] does, and drops the batches after the end of the log.
     pub(in crate::wal) fn read(
-        (disk, identity): (&dyn Disk, &WalIdentity),
+        log: (&dyn Disk, &WalIdentity),
         files: &[(FileName, u64)],
         witnessed: Option<Reached>,
         skipped: Index,
-        mut each: impl FnMut(&Scan, &[u8]),
+        each: impl FnMut(&Scan, &[u8]),
     ) -> Result<Remains, Fault> {
-        let (mut batches, mut bytes) = (BTreeMap::new(), Vec::new());
-        let mut proven = witnessed.map_or(0, |reached| reached.number);
-        for file in files.iter().filter(|(file, _)| sequence_of(file).is_some()) {
-            let scan = scan_damaged(disk, file.clone(), identity, skipped, &mut bytes)?;
-            proven = scan.found.values().map(|found| found.header.watermark).fold(proven, u64::max);
-            if scan.head.is_some() {
-                each(&scan, &bytes);
-                batches.extend(batches_of(scan, &bytes, skipped));
-            }
-        }
-        let is_whole = |number: &u64| batches.get(number).is_some_and(|it: &Batch| it.is_whole);
-        let newest = (proven + 1..).take_while(is_whole).last().unwrap_or(proven);
-        batches.split_off(&(newest + 1));
-        Ok(Remains { batches, newest })
+        let (live, bare) = read_segments(log, files, skipped, each)?;
+        let batches = live.iter().flat_map(Scan::batches).collect();
+        let strays = bare.iter().flat_map(Scan::found_headers).collect();
+        // Begin with batch 1, because the first segments may be lost.
+        let end = Evidence { live: &live, batches, strays, witnessed }.walk(1, 0).end;
+        let batches = batches_of(live).filter(|(number, _)| *number < end).collect();
+        Ok(Remains { batches, newest: end - 1 })
     }
 
     /// The log's last batch. `None` if its header is lost, or if a truncation may have removed later ones.
@@ -73,33 +64,32 @@ impl Remains {
     }
 }
 
-/// The batches of a segment by their numbers, with the entries above `skipped`.
-pub(super) fn batches_of(scan: Scan, bytes: &[u8], skipped: Index) -> Vec<(u64, Batch)> {
-    let is_cut = scan.len < scan.geometry.len;
-    let batch = |(number, Found { header, body, mut entries, .. })| {
-        let (is_whole, mut unverified) = (body == Body::Whole, Vec::new());
-        if !is_whole {
-            let body = bytes.get(header.offset as usize + HEADER..).unwrap_or_default();
-            let body = &body[..body.len().min(header.body_len as usize)];
-            entries = readable_records(&header, body);
-            entries.retain(|entry| entry.at.index > skipped);
-            let is_read = |at: &Index| entries.binary_search_by_key(at, |one| one.at.index).is_ok();
-            let records = (header.first.0..).map(Index).zip(record_data(body));
-            let records = records.take(header.count as usize);
-            let damaged = records.filter(|(at, _)| *at > skipped && !is_read(at));
-            unverified.extend(damaged.map(|(at, data)| (at, Bytes::copy_from_slice(data))));
-        }
-        (number, Batch { header, file: scan.file.clone(), is_whole, is_cut, entries, unverified })
-    };
-    scan.found.into_iter().map(batch).collect()
+/// Reads the segments among `files`, and keeps the entries above `skipped`. `each` gets every
+/// segment with its bytes. Returns the segments that have a header, and the others.
+pub(super) fn read_segments(
+    (disk, identity): (&dyn Disk, &WalIdentity),
+    files: &[(FileName, u64)],
+    skipped: Index,
+    mut each: impl FnMut(&Scan, &[u8]),
+) -> Result<(Vec<Scan>, Vec<Scan>), Fault> {
+    let (mut scans, mut bytes) = (Vec::new(), Vec::new());
+    for file in segments(files) {
+        let scan = scan_damaged(disk, file, identity, skipped, &mut bytes)?;
+        each(&scan, &bytes);
+        scans.push(scan);
+    }
+    Ok(scans.into_iter().partition(|scan| scan.head.is_some()))
 }
 
-/// The data of the records in a batch, split by their length fields, which are not verified.
-fn record_data(mut body: &[u8]) -> impl Iterator<Item = &[u8]> {
-    std::iter::from_fn(move || {
-        let end = RECORD + Reader::new(body.get(4..)?).u32()? as usize;
-        let data = body.get(RECORD..end)?;
-        body = body.get(end.next_multiple_of(8)..).unwrap_or_default();
-        Some(data)
+/// The batches of these segments, with their numbers.
+pub(super) fn batches_of(live: Vec<Scan>) -> impl Iterator<Item = (u64, Batch)> {
+    live.into_iter().flat_map(|scan| {
+        let (file, is_cut) = (scan.file, scan.len < scan.geometry.len);
+        scan.found.into_iter().map(
+            move |(number, Found { header, body, entries, unverified, .. })| {
+                let (file, is_whole) = (file.clone(), body == Body::Whole);
+                (number, Batch { header, file, is_whole, is_cut, entries, unverified })
+            },
+        )
     })
 }
