@@ -28,7 +28,7 @@ use crate::disk::{BLOCK, Buffer, DiskOp, Done, FileName, Job};
 use crate::sizes::Sizes;
 use crate::snapshot::Snapshot;
 use crate::state_files::changes::Changes;
-use crate::state_files::manifest::{FileRef, IndexFiles, Manifest, ManifestRef};
+use crate::state_files::manifest::{FileRef, IndexFiles, Manifest};
 use crate::values::Values;
 use crate::values::active::SealedRun;
 use crate::values::sealed::{Sealed, Source};
@@ -47,7 +47,7 @@ use values::ValueFile;
 pub(crate) struct Written {
     pub(crate) meta: SnapshotMeta,
     pub(crate) manifest: Manifest,
-    pub(crate) manifest_ref: ManifestRef,
+    pub(crate) manifest_ref: FileRef,
     pub(crate) value_files: Arc<Vec<Arc<Sealed>>>,
     /// The files that only this checkpoint refers to.
     pub(crate) made: Vec<DataFile>,
@@ -75,28 +75,6 @@ pub(crate) struct CheckpointInput {
 }
 
 impl CheckpointInput {
-    /// The input for a member's first checkpoint.
-    pub(crate) fn first(
-        meta: SnapshotMeta,
-        cluster: ClusterId,
-        state: Snapshot,
-        ids: [u64; 4],
-        sizes: Sizes,
-    ) -> CheckpointInput {
-        let (earlier, reclaim, rewrite_bytes) = (None, Reclaim::Nothing, 0);
-        CheckpointInput {
-            meta,
-            cluster,
-            state,
-            ids,
-            earlier,
-            reclaim,
-            damaged: None,
-            rewrite_bytes,
-            sizes,
-        }
-    }
-
     fn writer(&self, id: u64) -> ValueFileWriter {
         ValueFileWriter::new(id, self.sizes.value_block_bytes)
     }
@@ -130,7 +108,7 @@ enum Phase {
     Rewrite(Box<Rewriting>),
     Pages(Box<PageFile>),
     Changes(Box<(IndexFiles, Changes)>),
-    Manifest(Box<Manifest>, ManifestRef),
+    Manifest(Box<Manifest>, FileRef),
     Over,
 }
 
@@ -192,10 +170,7 @@ impl Writing {
     /// The file that is being written.
     pub(crate) fn place(&self) -> String {
         let state = lock(&self.state);
-        state
-            .output
-            .as_ref()
-            .map_or_else(|| "the value segments".into(), |output| output.file.to_string())
+        state.output.as_ref().map_or("the value segments".into(), |output| output.file.to_string())
     }
 
     /// The files that the checkpoint may have created. The caller must remove them if it abandons
@@ -381,17 +356,10 @@ impl State {
     }
 
     fn write_manifest(&mut self, index: IndexFiles) {
-        let manifest = Manifest {
-            id: self.input.ids[3],
-            cluster: self.input.cluster,
-            mark: self.input.state.mark(),
-            index,
-            value_files: self
-                .value_files
-                .iter()
-                .map(|value_file| FileRef::of(value_file))
-                .collect(),
-        };
+        let (id, cluster, mark) = (self.input.ids[3], self.input.cluster, self.input.state.mark());
+        let value_files =
+            self.value_files.iter().map(|value_file| FileRef::of(value_file)).collect();
+        let manifest = Manifest { id, cluster, mark, index, value_files };
         let (_, reference) = manifest.encode();
         self.enter(Phase::Manifest(Box::new(manifest), reference), Kind::Manifest, reference.id);
     }

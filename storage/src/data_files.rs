@@ -48,6 +48,17 @@ impl Kind {
         FileName::new(FOLDER, &format!("{id:016x}.{}", self.suffix()))
     }
 
+    /// The kind of a file. `None` for a foreign name.
+    pub(crate) fn of(file: &FileName) -> Option<Kind> {
+        Kind::parse(file.name()).map(|(kind, _)| kind)
+    }
+
+    /// The files of this kind in a listing of the folder.
+    pub(crate) fn among(self, files: &[(FileName, u64)]) -> impl Iterator<Item = DataFile> {
+        let wanted = files.iter().filter(move |(name, _)| Kind::of(name) == Some(self));
+        wanted.map(|(name, len)| DataFile { name: name.clone(), len: *len })
+    }
+
     /// Parses a file name without its folder into kind and id. `None` for a foreign name.
     pub(crate) fn parse(name: &str) -> Option<(Kind, u64)> {
         let (id, suffix) = name.split_once('.')?;

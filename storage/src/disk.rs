@@ -342,6 +342,17 @@ pub(crate) fn perform(disk: &dyn Disk, op: DiskOp, what: &'static str) -> Result
     disk.perform(op).map_err(|error| Fault::disk(what, place, error))
 }
 
+/// Reads `len` bytes from `offset` on.
+pub(crate) fn read_bytes(
+    disk: &dyn Disk,
+    file: &FileName,
+    offset: u64,
+    len: usize,
+) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; len];
+    disk.read(file, offset, &mut bytes).map(|()| bytes)
+}
+
 /// Fills `bytes` from the beginning of a file. Blocks that cannot be read become zeros.
 pub(crate) fn read_what_is_left(disk: &dyn Disk, file: &FileName, bytes: &mut [u8]) {
     if disk.read(file, 0, bytes).is_ok() {

@@ -166,9 +166,9 @@ impl Durable {
         let share = |file: DataFile| {
             known.get(&file.name).map_or_else(|| Arc::new(file), |known| Arc::clone(known))
         };
-        let own = superblock.manifest;
+
         Durable {
-            manifest: Arc::new(DataFile::new(Kind::Manifest, own.id, own.len)),
+            manifest: Arc::new(superblock.manifest.file(Kind::Manifest)),
             index_files: manifest.index.files().map(share).collect(),
             index: manifest.index.clone(),
             superblock,
@@ -270,13 +270,8 @@ impl Engine {
         if self.failed_writes == FAILED_WRITES_MAX {
             let cause =
                 format!("{FAILED_WRITES_MAX} attempts have failed, the last one with: {error}");
-            let fault = Fault::of(
-                FaultKind::Disk(SystemError::of(error)),
-                "cannot save the state",
-                FOLDER,
-                cause,
-            );
-            self.events.push(EngineEvent::Poisoned(fault));
+            let cause = FaultKind::Disk(SystemError::of(error)).because(cause);
+            self.events.push(EngineEvent::Poisoned(cause.at("cannot save the state", FOLDER)));
         }
     }
 

@@ -95,7 +95,7 @@ impl Context<'_> {
     /// Finds a value file or index file on this disk, whether or not the durable state uses it. The
     /// file is not removed while the caller holds the result.
     pub(crate) fn known_file(&self, file: &DataFile) -> Option<Arc<DataFile>> {
-        let is_manifest = matches!(Kind::parse(file.name.name()), Some((Kind::Manifest, _)));
+        let is_manifest = Kind::of(&file.name) == Some(Kind::Manifest);
         let needed =
             self.value_files.iter().map(|value_file| &value_file.file).chain(self.index_files);
         let known = needed.chain(self.unused_files).find(|known| !is_manifest && ***known == *file);

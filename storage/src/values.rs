@@ -295,10 +295,6 @@ pub(crate) fn kept_bytes(kv_bytes: u64, records: u64) -> u64 {
 }
 
 fn missing(at: RevSub, place: &str) -> Fault {
-    Fault::of(
-        FaultKind::DamagedState,
-        "cannot read a value that must exist",
-        place,
-        format!("there is no record {at}"),
-    )
+    let cause = format!("there is no record {at}");
+    Fault::of(FaultKind::DamagedState, "cannot read a value that must exist", place, cause)
 }

@@ -141,22 +141,17 @@ impl Engine {
         let members = written.meta.voters.len() + written.meta.learners.len();
         if members > MEMBERS_MAX {
             let cause = format!("{members} members do not fit; the limit is {MEMBERS_MAX}");
-            self.forget_written(*written);
+            for file in written.made {
+                self.operations.push(Purpose::Remove, DiskOp::Remove { file: file.name });
+            }
             let cause = Fault::new(CHECKPOINT, Superblock::file().to_string(), cause);
             self.report_failure(cause);
             return;
         }
         self.sequence += 1;
-        let superblock = Superblock {
-            sequence: self.sequence,
-            identity: self.identity,
-            mark: written.manifest.mark,
-            meta: written.meta.clone(),
-            manifest: written.manifest_ref,
-            root: written.manifest.index.root,
-            log_restart: self.durable.superblock.log_restart,
-            birth: self.durable.superblock.birth,
-        };
+        let manifest = (&written.manifest, written.manifest_ref);
+        let superblock =
+            self.durable.superblock.naming(self.sequence, manifest, written.meta.clone());
         let new = self.write_superblock(superblock);
         self.phase = Phase::Committing { attempt: Attempt::First, new, written, next: None };
     }
@@ -172,13 +167,8 @@ impl Engine {
         self.published = Snapshot::new(mark, root, values);
         let at = written.meta.at;
         let (pair, value_files) = (self.durable.pair.other(), self.state.values.sealed.clone());
-        let durable = Durable::new(
-            new.superblock,
-            pair,
-            &written.manifest,
-            value_files,
-            &self.durable.index_files,
-        );
+        let known = &self.durable.index_files;
+        let durable = Durable::new(new.superblock, pair, &written.manifest, value_files, known);
         let old = std::mem::replace(&mut self.durable, durable);
         self.retire(old.files());
         self.repairs.saved(|file| new.replaces_file && *file == Superblock::file());
@@ -207,13 +197,6 @@ impl Engine {
         }
         self.retained_files.extend(written.made.into_iter().map(Arc::new));
         self.report_failure(cause);
-    }
-
-    /// Removes the files of a checkpoint whose superblock was not written.
-    fn forget_written(&mut self, written: Written) {
-        for file in written.made {
-            self.operations.push(Purpose::Remove, DiskOp::Remove { file: file.name });
-        }
     }
 }
 

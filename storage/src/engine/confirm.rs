@@ -17,7 +17,7 @@ use std::sync::Arc;
 use holdfast_core::store::Fault;
 
 use crate::data_files::DataFile;
-use crate::disk::{Disk, DiskOp, FileName, NoRoom};
+use crate::disk::{Disk, DiskOp, FileName, NoRoom, read_bytes};
 use crate::state_files::load::OPENING;
 use crate::state_files::manifest::MANIFEST_BYTES_MAX;
 use crate::state_files::superblock::{Pair, Superblock};
@@ -39,10 +39,8 @@ pub(super) fn confirm(
 /// The files of the state that the superblock in `pair` refers to. Empty if the state's manifest is
 /// gone: that state was given up, and cannot come back.
 pub(super) fn files_of(disk: &dyn Disk, pair: Pair) -> Vec<Arc<DataFile>> {
-    let read = |file: &FileName, len: u64| {
-        let mut bytes = vec![0; usize::try_from(len.min(MANIFEST_BYTES_MAX)).unwrap_or(0)];
-        disk.read(file, 0, &mut bytes).map(|()| bytes)
-    };
+    let read =
+        |file: &FileName, len: u64| read_bytes(disk, file, 0, len.min(MANIFEST_BYTES_MAX) as usize);
     let files = Superblock::read_pair(disk, pair).and_then(|older| older.files(read).ok());
     files.unwrap_or_default().into_iter().map(Arc::new).collect()
 }

@@ -13,13 +13,13 @@ use holdfast_core::id::Position;
 use holdfast_core::message::SnapshotMeta;
 use holdfast_core::store::Fault;
 
-use super::open::{Loaded, perform, read_manifest, source};
+use super::open::{Loaded, read_manifest, source};
 use super::rescue::{manifests, superblock_for, write_new_superblock};
 use super::{EngineIdentity, EngineOptions};
 use crate::data_files::Kind;
-use crate::disk::{Disk, DiskOp, FileName};
+use crate::disk::{Disk, DiskOp, FileName, perform};
 use crate::state_files::load::OPENING;
-use crate::state_files::manifest::{Manifest, ManifestRef};
+use crate::state_files::manifest::{FileRef, Manifest};
 use crate::state_files::superblock::{Pair, Superblock};
 
 pub struct CopiedStates {
@@ -38,7 +38,7 @@ pub struct CopiedStates {
 impl CopiedStates {
     /// Whether these files of a data folder include more than one manifest.
     pub fn are_several(files: &[(FileName, u64)]) -> bool {
-        files.iter().filter(|(file, _)| is_manifest(file)).count() > 1
+        Kind::Manifest.among(files).count() > 1
     }
 
     /// Finds the states among `files`. `None` if there is no valid superblock of this member.
@@ -71,7 +71,7 @@ impl CopiedStates {
 
     pub fn sealed_files(&self) -> impl Iterator<Item = FileName> {
         let names = self.files.iter().map(|(file, _)| file.clone());
-        names.filter(|file| Kind::parse(file.name()).is_some())
+        names.filter(|file| Kind::of(file).is_some())
     }
 
     /// Chooses the newest state that has all its files, if there is one. Writes nothing.
@@ -93,13 +93,10 @@ impl CopiedStates {
     /// received snapshot.
     pub fn forget_others(&self) -> Result<(), Fault> {
         let own = Kind::Manifest.file(self.superblock.manifest.id);
-        let mut others = self.sealed_files().filter(|file| is_manifest(file) && *file != own);
-        others.try_for_each(|file| perform(&*self.disk, DiskOp::Remove { file }, OPENING))
+        let is_other = |file: &FileName| Kind::of(file) == Some(Kind::Manifest) && *file != own;
+        let remove = |file| perform(&*self.disk, DiskOp::Remove { file }, OPENING).map(drop);
+        self.sealed_files().filter(is_other).try_for_each(remove)
     }
-}
-
-fn is_manifest(file: &FileName) -> bool {
-    matches!(Kind::parse(file.name()), Some((Kind::Manifest, _)))
 }
 
 /// The manifests whose files all exist. A partly received snapshot has a manifest too, but lacks files.
@@ -107,8 +104,8 @@ fn complete_manifests(
     disk: &dyn Disk,
     whose: EngineIdentity,
     files: &BTreeSet<(FileName, u64)>,
-) -> Vec<(Manifest, ManifestRef)> {
-    let mut all = manifests(disk, whose, files.iter().cloned().collect());
+) -> Vec<(Manifest, FileRef)> {
+    let mut all = manifests(disk, whose, &Vec::from_iter(files.iter().cloned()));
     all.retain(|(manifest, _)| lacking(manifest, files).is_none());
     all
 }

@@ -22,12 +22,12 @@ use holdfast_core::store::{Fault, Mark};
 
 use super::Engine;
 use super::commit::CHECKPOINT;
-use super::open::{list, perform};
+use super::open::list;
 use super::phase::Phase;
 use super::rescue::Remains;
 use crate::data_files::{DataFile, FOLDER, Kind};
 use crate::disk::operation_queue::Purpose;
-use crate::disk::{Disk, DiskOp, FileName, Token};
+use crate::disk::{Disk, DiskOp, FileName, Token, perform};
 use crate::state_files::load::OPENING;
 use crate::state_files::manifest::Manifest;
 use crate::state_files::superblock::Superblock;
@@ -124,10 +124,13 @@ impl Marker {
         }
         // Also remove the files of an abandoned checkpoint or of the previous state: the snapshot
         // needs the room.
-        let is_left = |file: &FileName| Kind::parse(file.name()).is_some() && *file != own;
+        let is_left = |file: &FileName| Kind::of(file).is_some() && *file != own;
         for op in self.removals(files.into_iter().map(|(file, _)| file).filter(is_left)) {
             let is_optional = matches!(op, DiskOp::Create { .. });
-            perform(disk, op, OPENING).or_else(|fault| is_optional.then_some(()).ok_or(fault))?;
+            match perform(disk, op, OPENING) {
+                Err(fault) if !is_optional => return Err(fault),
+                _ => {}
+            }
         }
         Ok(())
     }
@@ -138,7 +141,7 @@ impl Marker {
         // Remove the value files last. Otherwise, after a failed rename of the page file, a start
         // could load a key tree without its values.
         let mut files: Vec<_> = files.collect();
-        files.sort_by_key(|file| matches!(Kind::parse(file.name()), Some((Kind::Values, _))));
+        files.sort_by_key(|file| Kind::of(file) == Some(Kind::Values));
         let removals = files.into_iter().chain([self.file()]).map(|file| DiskOp::Remove { file });
         removals.chain([DiskOp::Create { file: self.file(), len: 0 }]).collect()
     }

@@ -14,7 +14,7 @@
 //! Worked example: 1 GB of records arrive in batches. Each time 64 MiB of them wait in memory, they
 //! become a value file.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -27,15 +27,12 @@ use holdfast_core::store::{
     Batch, Fault, Mark, Record, Row, Store, Table, View, VisitRow, VisitTable,
 };
 
-use super::open::{
-    CREATING, check_sizes, first_superblock, name_rng, output_of, remove_leftovers, source,
-    write_now,
-};
+use super::open::{CREATING, begin_first, save_first};
 use super::state::{State, forward_lookups};
-use super::{Engine, EngineIdentity, EngineOptions};
-use crate::checkpoint::{CheckpointInput, Writing, write_values};
+use super::{EngineIdentity, EngineOptions};
+use crate::checkpoint::write_values;
 use crate::data_files::{DataFiles, FOLDER};
-use crate::disk::{Disk, FileName};
+use crate::disk::{Disk, FileName, perform, read_bytes};
 use crate::state_files::superblock::Superblock;
 use crate::values::active::SealedRun;
 use crate::values::sealed::Sealed;
@@ -86,13 +83,7 @@ impl Import {
         identity: EngineIdentity,
         options: EngineOptions,
     ) -> Result<Import, Fault> {
-        check_sizes(&options)?;
-        if Engine::exists(&*disk)? {
-            return Err(Fault::new(CREATING, FOLDER, "there is a state already"));
-        }
-        remove_leftovers(&*disk, &BTreeSet::new())?;
-        let files = DataFiles::new(name_rng(&options, identity, 0), BTreeSet::new());
-        let state = State::empty(source(&disk, &options));
+        let (state, files) = begin_first(&disk, identity, &options)?;
         Ok(Import {
             disk,
             identity,
@@ -126,27 +117,14 @@ impl Import {
             return Err(fault);
         }
         self.await_files(0)?;
-        assert_eq!(
-            meta.at,
-            self.state.mark().applied,
-            "a checkpoint is of the state it stands for"
-        );
-        let log_restart = meta.at;
-        let (state, ids) = (self.state.publish(), [(); 4].map(|()| self.files.fresh_id()));
-        let (cluster, sizes) = (self.identity.cluster, self.options.sizes);
-        let input = CheckpointInput::first(meta, cluster, state, ids, sizes);
-        let written = write_now(&*self.disk, &Writing::new(input))?;
-        let birth = name_rng(&self.options, self.identity, 0).fork(2).next() | 1;
-        first_superblock(&*self.disk, self.identity, written, birth, log_restart).map(drop)
+        let (whose, log_restart) = ((self.identity, &self.options), meta.at);
+        save_first(&mut self.state, &mut self.files, whose, meta, log_restart).map(drop)
     }
 
     /// The files of a finished import with their lengths, in the order in which a snapshot offers them.
     pub fn offered_files(disk: &dyn Disk) -> Result<Vec<(FileName, u64)>, String> {
         let (superblock, _) = Superblock::read(disk).map_err(|fault| fault.to_string())?;
-        let mut files = superblock.files(|name, len| {
-            let mut bytes = vec![0; len as usize];
-            disk.read(name, 0, &mut bytes).map(|()| bytes)
-        })?;
+        let mut files = superblock.files(|name, len| read_bytes(disk, name, 0, len as usize))?;
         // The manifest comes first.
         files.rotate_right(1);
         Ok(files.into_iter().map(|file| (file.name, file.len)).collect())
@@ -161,7 +139,7 @@ impl Import {
         }
         let (id, run, sizes) = (self.files.fresh_id(), values.active.sealed(), self.options.sizes);
         let write =
-            move || write_values(id, &values, sizes, &mut |op| output_of(&*disk, op, CREATING));
+            move || write_values(id, &values, sizes, &mut |op| perform(&*disk, op, CREATING));
         if self.has_threads {
             let thread = std::thread::Builder::new().name("import".into()).spawn(write);
             let thread = thread.map_err(|error| Fault::system(CREATING, FOLDER, error))?;

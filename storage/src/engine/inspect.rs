@@ -35,7 +35,7 @@ use holdfast_core::store::{
 use super::open::{list, read_manifest, source};
 use super::state::{State, forward_lookups};
 use super::{EngineIdentity, EngineOptions};
-use crate::disk::{BLOCK, Disk, FileName};
+use crate::disk::{BLOCK, Disk, FileName, read_bytes};
 use crate::state_files::manifest::Manifest;
 use crate::state_files::superblock::{COPIES, STRIDE, Superblock};
 use crate::values::Values;
@@ -143,15 +143,8 @@ impl Inspection {
     pub fn emptied(self) -> Inspection {
         let (state, findings) = (State::empty(self.state.values.source), self.findings);
         let (lost, doubtful, may_lack_keys) = Default::default();
-        Inspection {
-            lost,
-            doubtful,
-            may_lack_keys,
-            has_tables: true,
-            has_mark: true,
-            findings,
-            state,
-        }
+        let (has_tables, has_mark) = (true, true);
+        Inspection { lost, doubtful, may_lack_keys, has_tables, has_mark, findings, state }
     }
 
     pub fn into_findings(self) -> Findings {
@@ -179,15 +172,11 @@ fn read_superblock(
             return Ok(None);
         }
     };
-    let read = |copy: u64| {
-        let mut bytes = vec![0; BLOCK];
-        disk.read(&file, copy * STRIDE, &mut bytes).map(|()| bytes).map_err(|e| e.to_string())
-    };
-    let decode = |bytes: Vec<u8>| Superblock::decode(&bytes).map_err(|cause| cause.text);
+    let read = |copy: u64| read_bytes(disk, &file, copy * STRIDE, BLOCK);
     let is_blank = |copy| read(copy).is_ok_and(|bytes| bytes.iter().all(|byte| *byte == 0));
     // Skip a pair of copies that is all zeros: a new file has only one pair.
     for copy in (0..COPIES).filter(|copy| !is_blank(*copy) || !is_blank(copy ^ 1)) {
-        if let Err(cause) = read(copy).and_then(decode) {
+        if let Err(cause) = Superblock::read_copy(disk, copy) {
             findings.redundant.push(damage(&file, copy * STRIDE, cause));
         }
     }
@@ -210,12 +199,7 @@ fn find_manifest(
     };
     if let Some(later) = manifest::newest(disk, files, superblock.mark.applied) {
         let cause = "its newest valid copy names an older state than another manifest has";
-        findings.redundant.push(Fault::of(
-            FaultKind::DamagedState,
-            CHECKING,
-            Superblock::file().to_string(),
-            cause,
-        ));
+        findings.redundant.push(damaged(&Superblock::file(), cause));
         return Ok(Some(later));
     }
     let exists = files.iter().any(|(name, _)| name.to_string() == fault.place);
@@ -234,7 +218,7 @@ fn unless_newer<T>(read: Result<T, Fault>) -> Result<Result<T, Fault>, Fault> {
 const MISSING: &str = "the file is missing";
 
 fn missing(file: &FileName) -> Fault {
-    Fault::of(FaultKind::DamagedState, CHECKING, file.to_string(), MISSING)
+    damaged(file, MISSING)
 }
 
 fn is_missing(disk: &dyn Disk, file: &FileName) -> bool {
@@ -242,7 +226,11 @@ fn is_missing(disk: &dyn Disk, file: &FileName) -> bool {
 }
 
 fn damage(file: &FileName, offset: u64, cause: impl std::fmt::Display) -> Fault {
-    Fault::of(FaultKind::DamagedState, CHECKING, format!("{file} at offset {offset}"), cause)
+    damaged(&format!("{file} at offset {offset}"), cause)
+}
+
+fn damaged(place: &impl ToString, cause: impl std::fmt::Display) -> Fault {
+    Fault::of(FaultKind::DamagedState, CHECKING, place.to_string(), cause)
 }
 
 impl View for Inspection {

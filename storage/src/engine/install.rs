@@ -212,16 +212,11 @@ impl Engine {
         let Some(install) = install else { return };
         let staged = &install.staged;
         self.sequence += 1;
-        let new = self.write_superblock(Superblock {
-            sequence: self.sequence,
-            identity: self.identity,
-            mark: staged.manifest.mark,
-            meta: staged.meta.clone(),
-            manifest: staged.manifest_ref,
-            root: staged.manifest.index.root,
-            log_restart: install.log_restart,
-            birth: self.durable.superblock.birth,
-        });
+        let manifest = (&staged.manifest, staged.manifest_ref);
+        let superblock =
+            self.durable.superblock.naming(self.sequence, manifest, staged.meta.clone());
+        let new =
+            self.write_superblock(Superblock { log_restart: install.log_restart, ..superblock });
         self.phase = Phase::Installing { attempt: Attempt::First, new, install };
     }
 

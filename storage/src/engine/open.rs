@@ -12,7 +12,8 @@ use std::sync::{Arc, OnceLock};
 
 use holdfast_core::id::{Position, RevSub};
 use holdfast_core::message::SnapshotMeta;
-use holdfast_core::store::{Batch, Fault, FaultKind};
+use holdfast_core::node::output::Reclaim;
+use holdfast_core::store::{Batch, Fault, FaultKind, View};
 use holdfast_core::support::rng::Rng;
 
 use super::confirm::{confirm, files_of};
@@ -20,14 +21,14 @@ use super::phase::{Attempt, Phase};
 use super::state::State;
 use super::{Durable, Engine, EngineIdentity, EngineOptions};
 use crate::checkpoint::{CheckpointInput, Next, Writing, Written};
-use crate::data_files::{DataFile, DataFiles, FOLDER, Kind};
+use crate::data_files::{DataFiles, FOLDER, Kind};
 use crate::disk::operation_queue::OperationQueue;
-use crate::disk::{Disk, DiskOp, Done, FileName};
+use crate::disk::{Disk, DiskOp, FileName, perform};
 use crate::engine::warm::Warming;
 use crate::repair::Repairs;
 use crate::snapshot::Snapshot;
 use crate::state_files::changes::Journal;
-use crate::state_files::load::{OPENING, load_manifest, load_tree, open_value_file};
+use crate::state_files::load::{OPENING, damaged, load_manifest, load_tree, open_value_file};
 use crate::state_files::manifest::Manifest;
 use crate::state_files::superblock::{MEMBERS_MAX, Pair, Superblock};
 use crate::transfer::{Arrived, Receiver, Sender};
@@ -51,10 +52,8 @@ impl Engine {
 
     /// Like `exists`, for a caller that has already listed the data folder.
     pub fn is_among(disk: &dyn Disk, files: &[(FileName, u64)]) -> bool {
-        let is_manifest =
-            |file: &FileName| matches!(Kind::parse(file.name()), Some((Kind::Manifest, _)));
         files.iter().any(|(file, _)| *file == Superblock::file())
-            || files.iter().any(|(file, _)| is_manifest(file)) && Witness::owner(disk).is_some()
+            || Kind::Manifest.among(files).next().is_some() && Witness::owner(disk).is_some()
     }
 
     pub fn identity(disk: &dyn Disk) -> Result<EngineIdentity, Fault> {
@@ -70,30 +69,16 @@ impl Engine {
         disk: Arc<dyn Disk>,
         identity: EngineIdentity,
         options: EngineOptions,
-        genesis: Batch,
+        mut genesis: Batch,
         meta: SnapshotMeta,
     ) -> Result<Engine, Fault> {
-        let refuse = |cause: &str| Err(Fault::new(CREATING, FOLDER, cause));
-        check_sizes(&options)?;
-        if Engine::exists(&*disk)? {
-            return refuse("there is a state already");
-        }
+        let (mut state, mut files) = begin_first(&disk, identity, &options)?;
         if meta.voters.len() + meta.learners.len() > MEMBERS_MAX {
-            return refuse("the cluster has too many members");
+            return Err(Fault::new(CREATING, FOLDER, "the cluster has too many members"));
         }
-        assert_eq!(meta.at, genesis.mark().applied, "a checkpoint is of the state it stands for");
-        remove_leftovers(&*disk, &BTreeSet::new())?;
-        let mut files = DataFiles::new(name_rng(&options, identity, 0), BTreeSet::new());
-        let mut state = State::empty(source(&disk, &options));
-        state.absorb(&mut genesis.clone());
-        let snapshot = state.publish();
-        let ids = [(); 4].map(|()| files.fresh_id());
-        let input = CheckpointInput::first(meta, identity.cluster, snapshot, ids, options.sizes);
-        let written = write_now(&*disk, &Writing::new(input))?;
-        let (value_files, run) = (written.value_files.clone(), written.run);
-        let birth = name_rng(&options, identity, 0).fork(2).next() | 1;
-        let durable = first_superblock(&*disk, identity, written, birth, Position::default())?;
-        state.seal(value_files, run);
+        state.absorb(&mut genesis);
+        let log_restart = Position::default();
+        let durable = save_first(&mut state, &mut files, (identity, &options), meta, log_restart)?;
         Ok(Engine::assemble(disk, options, state, files, durable))
     }
 
@@ -202,12 +187,10 @@ pub(super) fn check_identity(found: EngineIdentity, wanted: EngineIdentity) -> R
 
 pub(super) fn read_manifest(disk: &dyn Disk, superblock: &Superblock) -> Result<Manifest, Fault> {
     let reference = superblock.manifest;
-    let file = Kind::Manifest.file(reference.id);
-    let damaged =
-        |cause: String| Fault::of(FaultKind::DamagedState, OPENING, file.to_string(), cause);
-    let (manifest, crc) =
-        load_manifest(disk, &Arc::new(DataFile::new(Kind::Manifest, reference.id, reference.len)))?;
-    if crc != reference.crc || manifest.id != reference.id {
+    let file = reference.file(Kind::Manifest);
+    let damaged = |cause: String| damaged(&file.name, cause);
+    let (manifest, found) = load_manifest(disk, &file)?;
+    if found != reference {
         return Err(damaged("it is another manifest than the superblock names".into()));
     }
     if manifest.mark != superblock.mark || manifest.index.root != superblock.root {
@@ -219,7 +202,7 @@ pub(super) fn read_manifest(disk: &dyn Disk, superblock: &Superblock) -> Result<
 fn open_value_files(disk: &dyn Disk, manifest: &Manifest) -> Result<Vec<Arc<Sealed>>, Fault> {
     let mut value_files: Vec<Arc<Sealed>> = Vec::with_capacity(manifest.value_files.len());
     for reference in &manifest.value_files {
-        let file = Arc::new(DataFile::new(Kind::Values, reference.id, reference.len));
+        let file = Arc::new(reference.file(Kind::Values));
         let before = value_files.last().map(|value_file| &**value_file);
         let value_file = open_value_file(disk, *reference, file, before)?;
         value_files.push(Arc::new(value_file));
@@ -227,45 +210,61 @@ fn open_value_files(disk: &dyn Disk, manifest: &Manifest) -> Result<Vec<Arc<Seal
     Ok(value_files)
 }
 
-pub(super) fn write_now(disk: &dyn Disk, writing: &Writing) -> Result<Box<Written>, Fault> {
-    loop {
-        match writing.next() {
-            Next::Operation(op) => perform(disk, op, CREATING)?,
-            Next::Written(written) => return Ok(written),
-        }
+/// Begins a member's first state, in a folder that has none. Removes the files of an earlier attempt.
+pub(super) fn begin_first(
+    disk: &Arc<dyn Disk>,
+    identity: EngineIdentity,
+    options: &EngineOptions,
+) -> Result<(State, DataFiles), Fault> {
+    check_sizes(options)?;
+    let listed = list(&**disk, OPENING)?;
+    if Engine::is_among(&**disk, &listed) {
+        return Err(Fault::new(CREATING, FOLDER, "there is a state already"));
     }
+    remove_others(&**disk, listed, &BTreeSet::new())?;
+    let files = DataFiles::new(name_rng(options, identity, 0), BTreeSet::new());
+    Ok((State::empty(source(disk, options)), files))
 }
 
-pub(super) fn first_superblock(
-    disk: &dyn Disk,
-    identity: EngineIdentity,
-    written: Box<Written>,
-    birth: u64,
+/// Makes a member's first state durable. The superblock gets its name last.
+pub(super) fn save_first(
+    state: &mut State,
+    files: &mut DataFiles,
+    (identity, options): (EngineIdentity, &EngineOptions),
+    meta: SnapshotMeta,
     log_restart: Position,
 ) -> Result<Durable, Fault> {
-    let superblock = Superblock {
-        sequence: 1,
-        identity,
-        mark: written.manifest.mark,
-        meta: written.meta.clone(),
-        manifest: written.manifest_ref,
-        root: written.manifest.index.root,
-        log_restart,
-        birth,
+    assert_eq!(meta.at, state.mark().applied, "a checkpoint is of the state it stands for");
+    let disk = state.values.source.disk.clone();
+    let writing = Writing::new(CheckpointInput {
+        meta,
+        cluster: identity.cluster,
+        state: state.publish(),
+        ids: [(); 4].map(|()| files.fresh_id()),
+        earlier: None,
+        reclaim: Reclaim::Nothing,
+        damaged: None,
+        rewrite_bytes: 0,
+        sizes: options.sizes,
+    });
+    let Written { meta, manifest, manifest_ref, value_files, run, .. } = loop {
+        match writing.next() {
+            Next::Operation(op) => drop(perform(&*disk, op, CREATING)?),
+            Next::Written(written) => break *written,
+        }
     };
+    let birth = name_rng(options, identity, 0).fork(2).next() | 1;
+    let blank = Superblock { log_restart, ..Superblock::blank(identity, birth) };
+    let superblock = blank.naming(1, (&manifest, manifest_ref), meta);
     let (file, pair) = (Superblock::file_unfinished(), Pair::Low);
-    perform(disk, DiskOp::Create { file: file.clone(), len: Superblock::FILE_BYTES }, CREATING)?;
-    perform(disk, superblock.write(file.clone(), pair), CREATING)?;
-    perform(disk, DiskOp::Rename { from: file, to: Superblock::file() }, CREATING)?;
-    Ok(Durable::new(superblock, pair, &written.manifest, written.value_files, &[]))
+    perform(&*disk, DiskOp::Create { file: file.clone(), len: Superblock::FILE_BYTES }, CREATING)?;
+    perform(&*disk, superblock.write(file.clone(), pair), CREATING)?;
+    perform(&*disk, DiskOp::Rename { from: file, to: Superblock::file() }, CREATING)?;
+    state.seal(value_files.clone(), run);
+    Ok(Durable::new(superblock, pair, &manifest, value_files, &[]))
 }
 
-/// Removes all data files except the superblock and the files in `keep`.
-pub(super) fn remove_leftovers(disk: &dyn Disk, keep: &BTreeSet<FileName>) -> Result<(), Fault> {
-    remove_others(disk, list(disk, OPENING)?, keep)
-}
-
-/// Like `remove_leftovers`, but only among the `listed` files.
+/// Removes the `listed` data files, except the superblock and the files in `keep`.
 fn remove_others(
     disk: &dyn Disk,
     listed: Vec<(FileName, u64)>,
@@ -287,27 +286,11 @@ pub(super) fn list(disk: &dyn Disk, what: &'static str) -> Result<Vec<(FileName,
     disk.list(FOLDER).map_err(|error| Fault::disk(what, FOLDER, error))
 }
 
-pub(super) fn perform(disk: &dyn Disk, op: DiskOp, what: &'static str) -> Result<(), Fault> {
-    output_of(disk, op, what).map(drop)
-}
-
-pub(super) fn output_of(disk: &dyn Disk, op: DiskOp, what: &'static str) -> Result<Done, Fault> {
-    let op = op.computed();
-    let place = op.file().map(FileName::to_string).unwrap_or_default();
-    disk.perform(op).map_err(|error| Fault::disk(what, place, error))
-}
-
 pub(super) fn source(disk: &Arc<dyn Disk>, options: &EngineOptions) -> Source {
     let (cache, generation) = (options.cache.clone(), options.cache.new_generation());
     let (piece_bytes, findings) = (options.sizes.piece_bytes, Arc::new(Findings::new()));
-    Source {
-        disk: disk.clone(),
-        cache,
-        generation,
-        piece_bytes,
-        findings,
-        floor: RevSub::new(-1, 0),
-    }
+    let floor = RevSub::new(-1, 0);
+    Source { disk: disk.clone(), cache, generation, piece_bytes, findings, floor }
 }
 
 /// The random generator for file names, transfer numbers and the birth (id of the data directory).

@@ -25,18 +25,15 @@ use holdfast_core::message::SnapshotMeta;
 use holdfast_core::store::{Fault, FaultKind, Mark};
 
 use super::discard::{Marker, is_discarded};
-use super::open::{
-    Loaded, check_identity, check_sizes, list, name_rng, perform, read_manifest, source,
-};
+use super::open::{Loaded, check_identity, check_sizes, list, name_rng, read_manifest, source};
 use super::state::State;
 use super::{Durable, Engine, EngineIdentity, EngineOptions};
 use crate::data_files::{DataFile, DataFiles, FOLDER, Kind};
-use crate::disk::{Disk, DiskOp, FileName};
-use crate::state_files::load::{OPENING, load_manifest, load_tree, open_value_file};
-use crate::state_files::manifest::{FileRef, IndexFiles, Manifest, ManifestRef};
+use crate::disk::{Disk, DiskOp, FileName, perform};
+use crate::state_files::load::{OPENING, intact_manifests, load_tree, open_value_file};
+use crate::state_files::manifest::{FileRef, IndexFiles, Manifest};
 use crate::state_files::superblock::{Pair, Superblock};
 use crate::transfer::{Arrived, Receiver};
-use crate::tree::PageRef;
 use crate::values::Values;
 use crate::values::damaged::successor;
 use crate::values::sealed::{Sealed, Source};
@@ -49,6 +46,13 @@ pub(super) struct Remains {
     pub(super) mark: Mark,
     /// Present if the member has removed the files itself ([`super::discard`]).
     pub(super) marker: Option<Marker>,
+}
+
+/// What is known about a state that cannot be loaded.
+struct Lost {
+    manifest: Option<Manifest>,
+    marker: Option<Marker>,
+    fault: Fault,
 }
 
 impl Engine {
@@ -98,15 +102,8 @@ impl Engine {
         let marker = Marker::find(&files, &superblock);
         marker.map_or(Ok(()), |marker| marker.finish(&*disk, &superblock))?;
         let Some((later, loaded)) = later_state(&superblock, &source, log_reaches)? else {
-            return Engine::without_state(
-                options,
-                superblock,
-                pair,
-                manifest.ok(),
-                marker,
-                source,
-                fault,
-            );
+            let lost = Lost { manifest: manifest.ok(), marker, fault };
+            return Engine::without_state(options, superblock, pair, lost, source);
         };
         let cause =
             format!("its newest valid copy leads to a state that cannot be loaded ({fault})");
@@ -132,10 +129,8 @@ impl Engine {
         options: EngineOptions,
         superblock: Superblock,
         pair: Pair,
-        manifest: Option<Manifest>,
-        marker: Option<Marker>,
+        Lost { manifest, marker, fault }: Lost,
         source: Source,
-        fault: Fault,
     ) -> Result<Engine, Fault> {
         let disk = source.disk.clone();
         let mut others = list(&*disk, OPENING)?;
@@ -151,10 +146,11 @@ impl Engine {
             .and_then(|manifest| Some((open_values(&manifest, &source).ok()?, manifest.mark)));
         let (value_files, mark) = readable.unwrap_or((Vec::new(), Mark::EMPTY));
         let values = Values::sealed(source.clone(), value_files);
-        let (own, no_file) = (superblock.manifest, FileRef { id: 0, len: 0, crc: 0 });
+        let index =
+            IndexFiles { root: superblock.root, pages: FileRef::default(), changes: Vec::new() };
         let durable = Durable {
-            manifest: Arc::new(DataFile::new(Kind::Manifest, own.id, own.len)),
-            index: IndexFiles { root: superblock.root, pages: no_file, changes: Vec::new() },
+            manifest: Arc::new(superblock.manifest.file(Kind::Manifest)),
+            index,
             index_files: Vec::new(),
             value_files: values.sealed.clone(),
             superblock,
@@ -168,13 +164,8 @@ impl Engine {
         let ids = durable.files().iter().chain(&others).filter_map(|file| file.id()).collect();
         let rng = name_rng(&options, durable.superblock.identity, durable.superblock.sequence);
         let lost = durable.manifest.name.clone();
-        let mut engine = Engine::assemble(
-            disk,
-            options,
-            State::empty(source),
-            DataFiles::new(rng, ids),
-            durable,
-        );
+        let (state, files) = (State::empty(source), DataFiles::new(rng, ids));
+        let mut engine = Engine::assemble(disk, options, state, files, durable);
         (engine.retained_files, engine.remains) = (others, Some(Remains { values, mark, marker }));
         engine.receiver = Receiver::continuing(arrived);
         match marker {
@@ -194,33 +185,24 @@ pub(super) fn write_new_superblock(
 ) -> Result<(), Fault> {
     let disk = &*loaded.state.values.source.disk;
     // A killed process may have written the files of this state without a sync.
-    let manifest = DataFile::new(Kind::Manifest, superblock.manifest.id, 0);
+    let manifest = superblock.manifest.file(Kind::Manifest);
     let named: Vec<_> = loaded.manifest.files().chain([manifest]).map(|it| it.name).collect();
     for (file, _) in list(disk, OPENING)?.into_iter().filter(|(file, _)| named.contains(file)) {
-        perform(disk, DiskOp::Write { file, parts: Vec::new(), sync: true }, OPENING)?;
+        perform(disk, DiskOp::sync(file), OPENING)?;
     }
     let written = superblock.replace_file(disk, pair);
     written.map_err(|error| Fault::disk(OPENING, Superblock::file().to_string(), error))
 }
 
 fn is_final(name: &FileName) -> bool {
-    Kind::parse(name.name()).is_some()
+    Kind::of(name).is_some()
 }
 
 /// Builds a superblock that refers to no state. The ids of the member, the cluster and the data
 /// directory come from the log's witness file.
 fn of_witness(disk: &dyn Disk) -> Option<Superblock> {
     let (cluster, member, birth) = Witness::owner(disk)?;
-    Some(Superblock {
-        sequence: 0,
-        identity: EngineIdentity { cluster, member },
-        mark: Mark::EMPTY,
-        meta: SnapshotMeta { at: Position::default(), voters: Vec::new(), learners: Vec::new() },
-        manifest: ManifestRef { id: 0, len: 0, crc: 0 },
-        root: PageRef { page: 0, crc: 0 },
-        log_restart: Position::default(),
-        birth,
-    })
+    Some(Superblock::blank(EngineIdentity { cluster, member }, birth))
 }
 
 /// Loads the state of a manifest. Its value files may have unreadable ranges.
@@ -246,12 +228,8 @@ fn open_values(manifest: &Manifest, source: &Source) -> Result<Vec<Arc<Sealed>>,
                 let before =
                     before.map(|(_, before)| before.as_ref().map(|file| successor(file.last())));
                 let start = before.and_then(Result::ok).unwrap_or(RevSub::default());
-                let (file, number) = Sealed::without_footer(
-                    &*source.disk,
-                    file_of(reference),
-                    reference.crc,
-                    start..end,
-                );
+                let (disk, file) = (&*source.disk, file_of(reference));
+                let (file, number) = Sealed::without_footer(disk, file, reference.crc, start..end);
                 // Fail if the range of revisions cannot be bounded: that needs a known block in
                 // this file.
                 if file.footer.blocks.is_empty() || number == 0 && matches!(before, Some(Err(_))) {
@@ -278,7 +256,7 @@ fn later_state(
     log_reaches: &dyn Fn(Position) -> bool,
 ) -> Result<Option<(Superblock, Loaded)>, Fault> {
     let files = list(&*source.disk, OPENING)?;
-    let mut later = manifests(&*source.disk, known.identity, files.clone());
+    let mut later = manifests(&*source.disk, known.identity, &files);
     later.retain(|(Manifest { id, mark, .. }, _)| {
         *id != known.manifest.id && mark.applied >= known.mark.applied && log_reaches(mark.applied)
     });
@@ -291,33 +269,23 @@ fn later_state(
 pub(super) fn manifests(
     disk: &dyn Disk,
     whose: EngineIdentity,
-    files: Vec<(FileName, u64)>,
-) -> Vec<(Manifest, ManifestRef)> {
-    let read = |(name, len)| {
-        let file = DataFile { name, len };
-        let (_, id) = Kind::parse(file.name.name()).filter(|(kind, _)| *kind == Kind::Manifest)?;
-        let (manifest, crc) = load_manifest(disk, &file).ok()?;
-        let is_own = manifest.id == id && manifest.cluster == whose.cluster;
-        is_own.then_some((manifest, ManifestRef { id, len, crc }))
-    };
-    files.into_iter().filter_map(read).collect()
+    files: &[(FileName, u64)],
+) -> Vec<(Manifest, FileRef)> {
+    let intact = intact_manifests(disk, Kind::Manifest.among(files));
+    intact.filter(|(manifest, _)| manifest.cluster == whose.cluster).collect()
 }
 
 /// Loads the newest of these states that can be loaded, and builds the superblock after `known` for it.
 pub(super) fn superblock_for(
-    mut manifests: Vec<(Manifest, ManifestRef)>,
+    mut manifests: Vec<(Manifest, FileRef)>,
     known: &Superblock,
     source: &Source,
 ) -> Option<(Superblock, Loaded)> {
     manifests.sort_by_key(|(manifest, _)| std::cmp::Reverse(manifest.mark.applied));
     manifests.into_iter().find_map(|(manifest, reference)| {
         let loaded = load(manifest, source).ok()?;
-        let (mark, root) = (loaded.manifest.mark, loaded.manifest.index.root);
-        let (meta, sequence) = (meta_of(&loaded.state, mark.applied), known.sequence + 1);
-        Some((
-            Superblock { sequence, mark, meta, manifest: reference, root, ..known.clone() },
-            loaded,
-        ))
+        let meta = meta_of(&loaded.state, loaded.manifest.mark.applied);
+        Some((known.naming(known.sequence + 1, (&loaded.manifest, reference), meta), loaded))
     })
 }
 

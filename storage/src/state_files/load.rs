@@ -14,7 +14,7 @@ use std::sync::Arc;
 use holdfast_core::store::{Fault, FaultKind};
 
 use crate::data_files::{DataFile, Kind};
-use crate::disk::{BLOCK, Disk, FileName, unreadable};
+use crate::disk::{BLOCK, Disk, FileName, read_bytes, unreadable};
 use crate::state_files::changes;
 use crate::state_files::manifest::{FileRef, IndexFiles, MANIFEST_BYTES_MAX, Manifest};
 use crate::tree::{Tree, TreeLoader, row};
@@ -23,15 +23,30 @@ use crate::values::sealed::Sealed;
 /// The beginning of the error message when a member cannot use its data.
 pub(crate) const OPENING: &str = "cannot open the data of this member";
 
-pub(crate) fn load_manifest(disk: &dyn Disk, file: &DataFile) -> Result<(Manifest, u32), Fault> {
-    let damaged =
-        |cause: String| Fault::of(FaultKind::DamagedState, OPENING, file.name.to_string(), cause);
-    if file.len > MANIFEST_BYTES_MAX {
-        return Err(damaged(format!("a manifest of {} bytes is not ours", file.len)));
+/// Reads a manifest. Also returns the reference that a superblock must have to name it.
+pub(crate) fn load_manifest(
+    disk: &dyn Disk,
+    file: &DataFile,
+) -> Result<(Manifest, FileRef), Fault> {
+    let DataFile { ref name, len } = *file;
+    if len > MANIFEST_BYTES_MAX {
+        return Err(damaged(name, format!("a manifest of {len} bytes is not ours")));
     }
-    let mut bytes = vec![0; file.len as usize];
-    disk.read(&file.name, 0, &mut bytes).map_err(|error| unread(&file.name, &error))?;
-    Manifest::decode(&bytes).map_err(|cause| cause.at(OPENING, file.name.to_string()))
+    let bytes = read_bytes(disk, name, 0, len as usize).map_err(|error| unread(name, &error))?;
+    let (manifest, crc) =
+        Manifest::decode(&bytes).map_err(|cause| cause.at(OPENING, name.to_string()))?;
+    let reference = FileRef { id: manifest.id, len, crc };
+    Ok((manifest, reference))
+}
+
+/// Those of the `files` that are intact manifests, and have the id that their names say.
+pub(crate) fn intact_manifests(
+    disk: &dyn Disk,
+    files: impl Iterator<Item = DataFile>,
+) -> impl Iterator<Item = (Manifest, FileRef)> {
+    files.filter_map(move |file| {
+        load_manifest(disk, &file).ok().filter(|(manifest, _)| Some(manifest.id) == file.id())
+    })
 }
 
 pub(crate) fn load_tree(
@@ -140,28 +155,26 @@ impl IndexLoader {
 
     fn apply(&mut self, disk: &dyn Disk, file: FileRef, tree: &mut Tree) -> Result<(), Fault> {
         let name = Kind::Changes.file(file.id);
-        let damaged = |cause: &dyn std::fmt::Display| {
-            Fault::of(FaultKind::DamagedState, OPENING, name.to_string(), cause)
-        };
+
         if file.len > changes::FILE_BYTES_MAX {
-            return Err(damaged(&format!("a change file of {} bytes is not ours", file.len)));
+            return Err(damaged(&name, format!("a change file of {} bytes is not ours", file.len)));
         }
         self.bytes.resize(file.len as usize, 0);
         disk.read(&name, 0, &mut self.bytes).map_err(|error| unread(&name, &error))?;
         if crc32fast::hash(&self.bytes) != file.crc {
-            return Err(damaged(&"the checksum of the changes does not match"));
+            return Err(damaged(&name, "the checksum of the changes does not match"));
         }
         changes::apply(&self.bytes, tree).map_err(|cause| cause.at(OPENING, name.to_string()))
     }
 
     fn damaged_pages(&self, cause: impl std::fmt::Display) -> Fault {
-        Fault::of(
-            FaultKind::DamagedState,
-            OPENING,
-            Kind::Pages.file(self.files.pages.id).to_string(),
-            cause,
-        )
+        damaged(&Kind::Pages.file(self.files.pages.id), cause)
     }
+}
+
+/// The fault for a file of a state whose content is wrong.
+pub(crate) fn damaged(file: &FileName, cause: impl std::fmt::Display) -> Fault {
+    Fault::of(FaultKind::DamagedState, OPENING, file.to_string(), cause)
 }
 
 fn unread(file: &FileName, error: &std::io::Error) -> Fault {
@@ -175,14 +188,7 @@ pub(crate) fn open_value_file(
     file: Arc<DataFile>,
     before: Option<&Sealed>,
 ) -> Result<Sealed, Fault> {
-    let damaged = |cause| {
-        Fault::of(
-            FaultKind::DamagedState,
-            OPENING,
-            Kind::Values.file(reference.id).to_string(),
-            cause,
-        )
-    };
+    let damaged = |cause| damaged(&Kind::Values.file(reference.id), cause);
     let value_file = Sealed::open(disk, file)?;
     if FileRef::of(&value_file) != reference {
         return Err(damaged("it is another segment than the manifest names"));

@@ -60,15 +60,8 @@ impl IndexFiles {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ManifestRef {
-    pub(crate) id: u64,
-    pub(crate) len: u64,
-    pub(crate) crc: u32,
-}
-
 /// A file, and the crc that identifies its content.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct FileRef {
     pub(crate) id: u64,
     pub(crate) len: u64,
@@ -84,20 +77,20 @@ impl FileRef {
         DataFile::new(kind, self.id, self.len)
     }
 
-    fn put(self, out: &mut Vec<u8>) {
+    pub(super) fn put(self, out: &mut Vec<u8>) {
         put_u64(out, self.id);
         put_u64(out, self.len);
         put_u32(out, self.crc);
     }
 
-    fn take(reader: &mut Reader<'_>) -> Option<FileRef> {
+    pub(super) fn take(reader: &mut Reader<'_>) -> Option<FileRef> {
         Some(FileRef { id: reader.u64()?, len: reader.u64()?, crc: reader.u32()? })
     }
 }
 
 impl Manifest {
     /// Encodes the manifest. Also returns the reference to it that the superblock stores.
-    pub(crate) fn encode(&self) -> (Vec<u8>, ManifestRef) {
+    pub(crate) fn encode(&self) -> (Vec<u8>, FileRef) {
         let mut out = Vec::with_capacity(BLOCK);
         out.extend_from_slice(MAGIC);
         let changes = &self.index.changes;
@@ -117,7 +110,7 @@ impl Manifest {
         let crc = crc32fast::hash(&out);
         put_u32(&mut out, crc);
         let len = out.len() as u64;
-        (out, ManifestRef { id: self.id, len, crc })
+        (out, FileRef { id: self.id, len, crc })
     }
 
     /// Decodes a manifest. Also returns its crc.
@@ -151,13 +144,8 @@ impl Manifest {
         let value_files = (0..value_files).map(|_| FileRef::take(reader)).collect::<Option<_>>()?;
         let changes = if format == FORMAT_CHANGES { reader.u32()? } else { 0 };
         let changes = (0..changes).map(|_| FileRef::take(reader)).collect::<Option<_>>()?;
-        Some(Manifest {
-            id,
-            cluster,
-            mark,
-            index: IndexFiles { root, pages, changes },
-            value_files,
-        })
+        let index = IndexFiles { root, pages, changes };
+        Some(Manifest { id, cluster, mark, index, value_files })
     }
 
     /// All files of the state except the manifest itself, in the order in which they are sent.

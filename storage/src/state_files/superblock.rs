@@ -32,10 +32,10 @@ use holdfast_core::message::SnapshotMeta;
 use holdfast_core::store::{Cause, Fault, FaultKind, Mark, SystemError};
 
 use crate::data_files::{DataFile, FOLDER, Kind};
-use crate::disk::{BLOCK, Buffer, Disk, DiskOp, FileName, explained, unreadable};
+use crate::disk::{BLOCK, Buffer, Disk, DiskOp, FileName, explained, read_bytes, unreadable};
 use crate::numbers::{Reader, put_u16, put_u32, put_u64};
 use crate::state_files::manifest::{
-    Manifest, ManifestRef, put_mark, put_page, put_position, take_mark, take_page, take_position,
+    FileRef, Manifest, put_mark, put_page, put_position, take_mark, take_page, take_position,
 };
 use crate::tree::PageRef;
 
@@ -87,7 +87,7 @@ pub(crate) struct Superblock {
     pub(crate) identity: EngineIdentity,
     pub(crate) mark: Mark,
     pub(crate) meta: SnapshotMeta,
-    pub(crate) manifest: ManifestRef,
+    pub(crate) manifest: FileRef,
     pub(crate) root: PageRef,
     /// The entry at which a snapshot has replaced the log. The log has no entries up to it.
     pub(crate) log_restart: Position,
@@ -97,6 +97,24 @@ pub(crate) struct Superblock {
 
 impl Superblock {
     pub(crate) const FILE_BYTES: u64 = COPIES * STRIDE;
+
+    /// A superblock that names no state yet.
+    pub(crate) fn blank(identity: EngineIdentity, birth: u64) -> Superblock {
+        let (meta, manifest, log_restart) = Default::default();
+        let (mark, root) = (Mark::EMPTY, PageRef { page: 0, crc: 0 });
+        Superblock { sequence: 0, identity, mark, meta, manifest, root, log_restart, birth }
+    }
+
+    /// A superblock of the same data directory that names the state of `manifest`.
+    pub(crate) fn naming(
+        &self,
+        sequence: u64,
+        (manifest, reference): (&Manifest, FileRef),
+        meta: SnapshotMeta,
+    ) -> Superblock {
+        let (mark, root) = (manifest.mark, manifest.index.root);
+        Superblock { sequence, mark, meta, manifest: reference, root, ..*self }
+    }
 
     pub(crate) fn file() -> FileName {
         FileName::new(FOLDER, "superblock")
@@ -147,7 +165,7 @@ impl Superblock {
         let mut best: Option<(Superblock, Pair)> = None;
         let mut causes = Vec::new();
         for copy in 0..COPIES {
-            match Superblock::read_copy(disk, &file, copy) {
+            match Superblock::read_copy(disk, copy) {
                 Ok(found) if best.as_ref().is_none_or(|(b, _)| b.sequence < found.sequence) => {
                     best = Some((found, if copy < 2 { Pair::Low } else { Pair::High }));
                 }
@@ -175,9 +193,7 @@ impl Superblock {
     /// Reads the two copies of a pair, and returns the valid one with the higher sequence.
     pub(crate) fn read_pair(disk: &dyn Disk, pair: Pair) -> Option<Superblock> {
         let copies = pair.offsets().map(|offset| offset / STRIDE);
-        let valid = copies
-            .iter()
-            .filter_map(|copy| Superblock::read_copy(disk, &Superblock::file(), *copy).ok());
+        let valid = copies.into_iter().filter_map(|copy| Superblock::read_copy(disk, copy).ok());
         valid.max_by_key(|superblock| superblock.sequence)
     }
 
@@ -187,21 +203,18 @@ impl Superblock {
         &self,
         read: impl FnOnce(&FileName, u64) -> io::Result<Vec<u8>>,
     ) -> Result<Vec<DataFile>, String> {
-        let ManifestRef { id, len, crc } = self.manifest;
-        let manifest = DataFile::new(Kind::Manifest, id, len);
-        let bytes = read(&manifest.name, len).map_err(|error| error.to_string())?;
+        let manifest = self.manifest.file(Kind::Manifest);
+        let bytes = read(&manifest.name, manifest.len).map_err(|error| error.to_string())?;
         let (state, stated) = Manifest::decode(&bytes).map_err(|cause| cause.text)?;
-        match stated == crc {
+        match stated == self.manifest.crc {
             true => Ok(state.files().chain([manifest]).collect()),
             false => Err(format!("{} is another manifest than it names", manifest.name)),
         }
     }
 
-    fn read_copy(disk: &dyn Disk, file: &FileName, copy: u64) -> Result<Superblock, Cause> {
-        let mut bytes = vec![0; BLOCK];
-        let read = disk.read(file, copy * STRIDE, &mut bytes);
-        read.map_err(|error| unreadable(&error, FaultKind::DamagedState))?;
-        Superblock::decode(&bytes)
+    pub(crate) fn read_copy(disk: &dyn Disk, copy: u64) -> Result<Superblock, Cause> {
+        let read = read_bytes(disk, &Superblock::file(), copy * STRIDE, BLOCK);
+        Superblock::decode(&read.map_err(|error| unreadable(&error, FaultKind::DamagedState))?)
     }
 
     fn encode(&self) -> Vec<u8> {
@@ -219,9 +232,7 @@ impl Superblock {
         for id in self.meta.voters.iter().chain(&self.meta.learners) {
             put_u64(&mut out, id.0);
         }
-        put_u64(&mut out, self.manifest.id);
-        put_u64(&mut out, self.manifest.len);
-        put_u32(&mut out, self.manifest.crc);
+        self.manifest.put(&mut out);
         put_page(&mut out, self.root);
         put_position(&mut out, self.log_restart);
         put_u64(&mut out, self.birth);
@@ -262,7 +273,7 @@ impl Superblock {
             (0..count).map(|_| reader.u64().map(MemberId)).collect()
         };
         let meta = SnapshotMeta { at, voters: ids(voters)?, learners: ids(learners)? };
-        let manifest = ManifestRef { id: reader.u64()?, len: reader.u64()?, crc: reader.u32()? };
+        let manifest = FileRef::take(reader)?;
         let root = take_page(reader)?;
         let log_restart = take_position(reader)?;
         let birth = reader.u64()?; // zeros in format 1
@@ -286,7 +297,7 @@ mod tests {
                 voters: (1..=MEMBERS_MAX as u64).map(MemberId).collect(),
                 learners: Vec::new(),
             },
-            manifest: ManifestRef { id: 3, len: 4096, crc: 5 },
+            manifest: FileRef { id: 3, len: 4096, crc: 5 },
             root: PageRef { page: 6, crc: 7 },
             log_restart: Position::new(1, 1),
             birth: 8,

@@ -24,8 +24,8 @@ use super::PIECE_BYTES_MAX;
 use crate::data_files::{DataFile, Kind};
 use crate::disk::{BLOCK, Disk, DiskOp, FileName, Job};
 use crate::state_files::checked::is_page;
-use crate::state_files::load::load_manifest;
-use crate::state_files::manifest::Manifest;
+use crate::state_files::load::intact_manifests;
+use crate::state_files::manifest::{FileRef, Manifest};
 use crate::state_files::superblock::Superblock;
 use crate::values::damaged::next_block;
 use crate::values::footer::Footer;
@@ -69,7 +69,8 @@ impl Arrived {
     ) -> Arrived {
         let lengths: BTreeMap<FileName, u64> = listed.iter().cloned().collect();
         let mut arrived = Arrived::default();
-        for (name, manifest, crc) in later_manifests(disk, superblock, listed) {
+        for (manifest, reference) in later_manifests(disk, superblock, listed) {
+            let (name, crc) = (reference.file(Kind::Manifest), reference.crc);
             let index = &manifest.index;
             let others = manifest.value_files.iter().chain(&index.changes).chain([&index.pages]);
             let named = manifest.files().zip(others.map(|file| file.crc));
@@ -102,25 +103,20 @@ impl Arrived {
     }
 }
 
-/// The newest intact manifests that are later than the state of `superblock`, with their checksums.
+/// The newest intact manifests that are later than the state of `superblock`.
 fn later_manifests(
     disk: &dyn Disk,
     superblock: &Superblock,
     listed: &[(FileName, u64)],
-) -> Vec<(DataFile, Manifest, u32)> {
-    let read = |(name, len): &(FileName, u64)| {
-        let (kind, id) = Kind::parse(name.name())?;
-        if kind != Kind::Manifest || id == superblock.manifest.id {
-            return None;
-        }
-        let file = DataFile { name: name.clone(), len: *len };
-        let (manifest, crc) = load_manifest(disk, &file).ok()?;
-        let is_later = manifest.mark.applied.index > superblock.mark.applied.index;
-        let is_ours = manifest.id == id && manifest.cluster == superblock.identity.cluster;
-        (is_later && is_ours).then_some((file, manifest, crc))
+) -> Vec<(Manifest, FileRef)> {
+    let others =
+        Kind::Manifest.among(listed).filter(|file| file.id() != Some(superblock.manifest.id));
+    let is_later = |(manifest, _): &(Manifest, _)| {
+        manifest.mark.applied.index > superblock.mark.applied.index
+            && manifest.cluster == superblock.identity.cluster
     };
-    let mut manifests: Vec<_> = listed.iter().filter_map(read).collect();
-    manifests.sort_by_key(|(_, manifest, _)| std::cmp::Reverse(manifest.mark.applied));
+    let mut manifests: Vec<_> = intact_manifests(disk, others).filter(is_later).collect();
+    manifests.sort_by_key(|(manifest, _)| std::cmp::Reverse(manifest.mark.applied));
     manifests.truncate(MANIFESTS_MAX);
     manifests
 }

@@ -17,7 +17,7 @@ use super::Context;
 use crate::data_files::{DataFile, Kind};
 use crate::disk::{Disk, DiskOp, Job};
 use crate::state_files::load::{IndexLoader, load_manifest, open_value_file};
-use crate::state_files::manifest::{FileRef, Manifest, ManifestRef};
+use crate::state_files::manifest::{FileRef, Manifest};
 use crate::tree::Tree;
 use crate::values::block::Block;
 use crate::values::sealed::Sealed;
@@ -26,7 +26,7 @@ use crate::values::sealed::Sealed;
 pub(crate) struct Staged {
     pub(crate) meta: SnapshotMeta,
     pub(crate) manifest: Manifest,
-    pub(crate) manifest_ref: ManifestRef,
+    pub(crate) manifest_ref: FileRef,
     pub(crate) tree: Tree,
     pub(crate) value_files: Vec<Arc<Sealed>>,
     /// The snapshot's files that this disk already had before the transfer.
@@ -47,7 +47,7 @@ struct Verifier {
     /// The number of bytes to read at a time. A larger block is read as a whole.
     piece_bytes: usize,
     /// `None` before the first step.
-    manifest: Option<(Manifest, ManifestRef)>,
+    manifest: Option<(Manifest, FileRef)>,
     value_files: Vec<Arc<Sealed>>,
     /// The next block of the last value file, and the totals before it, while that value file is
     /// read.
@@ -143,9 +143,9 @@ impl Verifier {
     }
 
     /// Reads the manifest, and checks that it describes exactly the offered files and state.
-    fn read_manifest(&self) -> Result<(Manifest, ManifestRef), Fault> {
+    fn read_manifest(&self) -> Result<(Manifest, FileRef), Fault> {
         let (file, others) = self.files.split_first().ok_or_else(|| refused("no files"))?;
-        let (manifest, crc) = load_manifest(&*self.disk, file)?;
+        let (manifest, reference) = load_manifest(&*self.disk, file)?;
         let matches = manifest.mark.applied == self.meta.at
             && manifest.cluster == self.cluster
             && file.id() == Some(manifest.id)
@@ -153,7 +153,6 @@ impl Verifier {
         if !matches {
             return Err(refused("its manifest is about something else"));
         }
-        let reference = ManifestRef { id: manifest.id, len: file.len, crc };
         Ok((manifest, reference))
     }
 

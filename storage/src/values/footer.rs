@@ -67,24 +67,21 @@ pub(crate) struct Trailer {
 impl Trailer {
     /// Decodes the trailer of a file of `file_len` bytes. Its checksum is verified together with
     /// the index.
-    pub(crate) fn decode(bytes: &[u8], file_len: u64) -> Result<Trailer, String> {
+    pub(crate) fn decode(bytes: &[u8], file_len: u64) -> Result<Trailer, &'static str> {
         let mut reader = Reader::new(bytes);
         if reader.take(8) != Some(MAGIC) {
-            return Err("the file does not end like a value segment".into());
+            return Err("the file does not end like a value segment");
         }
         let short = "the footer is too short";
         let format = reader.u32().ok_or(short)?;
         let blocks = reader.u32().ok_or(short)?;
         reader.u64().ok_or(short)?;
         let index_offset = reader.u64().ok_or(short)?;
-        let index_end = u64::from(blocks)
-            .checked_mul(INDEX_ENTRY as u64)
-            .and_then(|len| len.checked_add(index_offset));
-        match index_end {
+        match index_offset.checked_add(u64::from(blocks) * INDEX_ENTRY as u64) {
             Some(end) if blocks > 0 && end <= file_len.saturating_sub(TRAILER as u64) => {
                 Ok(Trailer { index_offset, blocks, format })
             }
-            _ => Err("the footer points outside of the file".into()),
+            _ => Err("the footer points outside of the file"),
         }
     }
 }

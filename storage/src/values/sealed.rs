@@ -20,7 +20,7 @@ use super::footer::{BlockRef, Footer, TRAILER, Trailer};
 use super::gaps::{Findings, Gap, Gaps};
 use super::{Use, kept_bytes};
 use crate::data_files::DataFile;
-use crate::disk::{Disk, FileName, unreadable};
+use crate::disk::{Disk, read_bytes, unreadable};
 
 /// Everything that is needed to read values from files.
 #[derive(Clone)]
@@ -58,20 +58,20 @@ pub(crate) struct Sealed {
 
 impl Sealed {
     pub(crate) fn open(disk: &dyn Disk, file: Arc<DataFile>) -> Result<Sealed, Fault> {
-        let damaged = |cause: &dyn std::fmt::Display| damaged(&file.name, cause);
+        let damaged =
+            |cause: &str| Fault::of(FaultKind::DamagedState, READING, file.name.to_string(), cause);
         let placed = |cause: Cause| cause.at(READING, file.name.to_string());
         let unread = |error| placed(unreadable(&error, FaultKind::DamagedState));
         let tail =
-            file.len.checked_sub(TRAILER as u64).ok_or_else(|| damaged(&"it is too short"))?;
-        let mut bytes = vec![0; TRAILER];
-        disk.read(&file.name, tail, &mut bytes).map_err(unread)?;
-        let trailer = Trailer::decode(&bytes, file.len).map_err(|cause| damaged(&cause))?;
-        let mut bytes = vec![0; (file.len - trailer.index_offset) as usize];
-        disk.read(&file.name, trailer.index_offset, &mut bytes).map_err(unread)?;
+            file.len.checked_sub(TRAILER as u64).ok_or_else(|| damaged("it is too short"))?;
+        let bytes = read_bytes(disk, &file.name, tail, TRAILER).map_err(unread)?;
+        let trailer = Trailer::decode(&bytes, file.len).map_err(damaged)?;
+        let len = (file.len - trailer.index_offset) as usize;
+        let bytes = read_bytes(disk, &file.name, trailer.index_offset, len).map_err(unread)?;
         let (footer, crc) = Footer::decode(&bytes, trailer).map_err(placed)?;
         match file.id() == Some(footer.file_id) {
             true => Ok(Sealed { file, footer, crc, gaps: Gaps::default() }),
-            false => Err(damaged(&"the segment is another one than its name says")),
+            false => Err(damaged("the segment is another one than its name says")),
         }
     }
 
@@ -221,25 +221,14 @@ impl Sealed {
     }
 
     pub(crate) fn damaged_block(&self, number: usize, cause: &dyn std::fmt::Display) -> Fault {
-        let offset = self
-            .footer
-            .blocks
-            .get(number)
-            .map_or(self.footer.end_of_blocks(), |block| block.offset);
-        Fault::of(
-            FaultKind::DamagedState,
-            READING,
-            format!("{} at offset {offset}", self.file.name),
-            cause,
-        )
+        let block = self.footer.blocks.get(number);
+        let offset = block.map_or(self.footer.end_of_blocks(), |block| block.offset);
+        let place = format!("{} at offset {offset}", self.file.name);
+        Fault::of(FaultKind::DamagedState, READING, place, cause)
     }
 }
 
 const READING: &str = "cannot read values";
-
-fn damaged(file: &FileName, cause: &dyn std::fmt::Display) -> Fault {
-    Fault::of(FaultKind::DamagedState, READING, file.to_string(), cause)
-}
 
 #[cfg(test)]
 mod tests {

@@ -17,12 +17,11 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use holdfast_core::api::kv::KeyValue;
 use holdfast_core::id::RevSub;
-use holdfast_core::store::{Fault, FaultKind, Record, Row};
+use holdfast_core::store::{Fault, Record, Row};
 
-use super::manifest::files_of;
-use super::{CHECKING, damage, is_missing, missing, unless_newer};
+use super::{CHECKING, damage, damaged, is_missing, missing, unless_newer};
 use crate::data_files::{DataFile, Kind};
-use crate::disk::{BLOCK, Disk, FileName};
+use crate::disk::{BLOCK, Disk, FileName, read_bytes};
 use crate::numbers::Reader;
 use crate::state_files::changes::{self, FILE_BYTES_MAX};
 use crate::state_files::load::load_tree;
@@ -157,13 +156,10 @@ impl Rows {
         if is_missing(disk, &name) {
             return Err(missing(&name));
         }
-        let damaged = |cause: &dyn std::fmt::Display| {
-            Fault::of(FaultKind::DamagedState, CHECKING, name.to_string(), cause)
-        };
-        let mut bytes = vec![0; file.len.min(FILE_BYTES_MAX) as usize];
-        disk.read(&name, 0, &mut bytes).map_err(|error| damaged(&error))?;
+        let read = read_bytes(disk, &name, 0, file.len.min(FILE_BYTES_MAX) as usize);
+        let bytes = read.map_err(|error| damaged(&name, error))?;
         if crc32fast::hash(&bytes) != file.crc {
-            return Err(damaged(&"the checksum of the whole file does not match"));
+            return Err(damaged(&name, "the checksum of the whole file does not match"));
         }
         changes::apply(&bytes, &mut self.tree).map_err(|cause| cause.at(CHECKING, name.to_string()))
     }
@@ -189,7 +185,7 @@ pub(super) fn page_file(
     root: PageRef,
 ) -> Option<DataFile> {
     let number = u32::try_from(root.page).ok()?;
-    files_of(files, Kind::Pages).find(|file| {
+    Kind::Pages.among(files).find(|file| {
         Pages { disk, file: file.clone() }.read(number).is_some_and(|page| page.crc == root.crc)
     })
 }
@@ -274,8 +270,8 @@ impl Pages<'_> {
     }
 
     fn read(&self, number: u32) -> Option<Page> {
-        let mut bytes = vec![0; BLOCK];
-        self.disk.read(&self.file.name, u64::from(number) * BLOCK as u64, &mut bytes).ok()?;
+        let offset = u64::from(number) * BLOCK as u64;
+        let bytes = read_bytes(self.disk, &self.file.name, offset, BLOCK).ok()?;
         let mut header = Reader::new(&bytes);
         let (crc, own_number) = (header.u32()?, header.u32()?);
         let (kind, level, count) = (header.u8()?, header.u8()?, usize::from(header.u16()?));

@@ -10,10 +10,10 @@ use holdfast_core::id::{Position, RevSub};
 
 use super::index::{newest_row, page_file};
 use crate::data_files::{DataFile, Kind};
-use crate::disk::{Disk, FileName};
+use crate::disk::{Disk, FileName, read_bytes};
 use crate::state_files::changes::{self, FILE_BYTES_MAX, FILES_MAX};
-use crate::state_files::load::load_manifest;
-use crate::state_files::manifest::{FileRef, IndexFiles, Manifest, ManifestRef};
+use crate::state_files::load::intact_manifests;
+use crate::state_files::manifest::{FileRef, IndexFiles, Manifest};
 use crate::state_files::superblock::Superblock;
 use crate::tree::Tree;
 use crate::values::sealed::Sealed;
@@ -22,12 +22,6 @@ use crate::values::sealed::Sealed;
 /// with a chance of 1 in 2^32.
 const ATTEMPTS_MAX: u32 = 50_000;
 
-pub(super) fn files_of(files: &[(FileName, u64)], kind: Kind) -> impl Iterator<Item = DataFile> {
-    let is_wanted = move |name: &FileName| Kind::parse(name.name()).is_some_and(|of| of.0 == kind);
-    let wanted = files.iter().filter(move |(name, _)| is_wanted(name));
-    wanted.map(|(name, len)| DataFile { name: name.clone(), len: *len })
-}
-
 /// The newest intact manifest whose state has applied `least`, and whose page file exists. This
 /// excludes an interrupted transfer, because a transfer writes the page file last.
 pub(super) fn newest(
@@ -35,9 +29,7 @@ pub(super) fn newest(
     files: &[(FileName, u64)],
     least: Position,
 ) -> Option<Manifest> {
-    let whole = files_of(files, Kind::Manifest).filter_map(|file| {
-        load_manifest(disk, &file).ok().filter(|(manifest, _)| Some(manifest.id) == file.id())
-    });
+    let whole = intact_manifests(disk, Kind::Manifest.among(files));
     let has_pages = |manifest: &Manifest| {
         let DataFile { name, len } = manifest.index.pages.file(Kind::Pages);
         files.contains(&(name, len))
@@ -53,7 +45,7 @@ pub(super) fn rebuilt(
     superblock: &Superblock,
 ) -> Option<Manifest> {
     let open = |file: DataFile| Sealed::open(disk, file.into()).ok();
-    let mut values: Vec<Sealed> = files_of(files, Kind::Values).filter_map(open).collect();
+    let mut values: Vec<Sealed> = Kind::Values.among(files).filter_map(open).collect();
     values.retain(|file| file.last().main <= superblock.mark.revision);
     values.sort_by_key(Sealed::first);
     let pages = page_file(disk, files, superblock.root)?;
@@ -65,7 +57,7 @@ pub(super) fn rebuilt(
         index: IndexFiles { root: superblock.root, pages, changes: Vec::new() },
         value_files: values.iter().map(FileRef::of).collect(),
     };
-    let changes = files_of(files, Kind::Changes).take(2 * FILES_MAX);
+    let changes = Kind::Changes.among(files).take(2 * FILES_MAX);
     let mut changes = changes.filter_map(|file| change_file(disk, &file)).collect();
     let mut attempts = ATTEMPTS_MAX;
     arrange(&mut manifest, &mut changes, superblock.manifest, &mut attempts).then_some(manifest)
@@ -75,8 +67,8 @@ pub(super) fn rebuilt(
 type ChangeFile = (FileRef, Option<RevSub>);
 
 fn change_file(disk: &dyn Disk, file: &DataFile) -> Option<ChangeFile> {
-    let mut bytes = (file.len <= FILE_BYTES_MAX).then(|| vec![0; file.len as usize])?;
-    disk.read(&file.name, 0, &mut bytes).ok()?;
+    let len = (file.len <= FILE_BYTES_MAX).then_some(file.len as usize)?;
+    let bytes = read_bytes(disk, &file.name, 0, len).ok()?;
     let mut tree = Tree::new();
     changes::apply(&bytes, &mut tree).ok()?;
     let reference = FileRef { id: file.id()?, len: file.len, crc: crc32fast::hash(&bytes) };
@@ -88,7 +80,7 @@ fn change_file(disk: &dyn Disk, file: &DataFile) -> Option<ChangeFile> {
 fn arrange(
     manifest: &mut Manifest,
     left: &mut Vec<ChangeFile>,
-    wanted: ManifestRef,
+    wanted: FileRef,
     attempts: &mut u32,
 ) -> bool {
     if manifest.encode().1 == wanted {

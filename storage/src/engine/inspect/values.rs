@@ -14,7 +14,6 @@ use std::sync::Arc;
 use holdfast_core::id::RevSub;
 use holdfast_core::store::{Fault, Mark, Record};
 
-use super::manifest::files_of;
 use super::{Findings, damage, is_missing, missing};
 use crate::data_files::{DataFile, Kind};
 use crate::disk::FileName;
@@ -56,7 +55,7 @@ pub(super) fn of_folder(
     mark: Option<Mark>,
     findings: &mut Findings,
 ) -> Readable {
-    let opened = files_of(files, Kind::Values).map(|file| open(source, file, None, findings));
+    let opened = Kind::Values.among(files).map(|file| open(source, file, None, findings));
     let mut files: Vec<Opened> =
         opened.filter(|(file, _)| !file.footer.blocks.is_empty()).collect();
     files.retain(|(file, _)| mark.is_none_or(|mark| file.last().main <= mark.revision));
