@@ -71,13 +71,12 @@ fn a_checkpoint_without_new_records_writes_no_value_file() {
     let mut rig = Rig::new(1, rng);
     rig.absorb(rng);
     rig.checkpoint();
-    let value_files = |rig: &Rig| rig.disk.names().iter().filter(|n| n.ends_with("values")).count();
-    let before = value_files(&rig);
+    let before = rig.disk.count("values");
     for _ in 0..3 {
         rig.checkpoint();
         rig.assert_no_leftovers();
     }
-    assert_eq!(value_files(&rig), before);
+    assert_eq!(rig.disk.count("values"), before);
 }
 
 #[test]
@@ -119,17 +118,7 @@ fn a_superblock_write_that_fails_for_another_reason_than_space_stops_the_engine(
     let rng = &mut Rng::new(7);
     let mut rig = Rig::new(1, rng);
     rig.absorb(rng);
-    rig.publish();
-    assert!(rig.begin_checkpoint());
-    let superblock = |rig: &Rig| match rig.ops.front() {
-        Some((_, holdfast_storage::disk::DiskOp::Write { file, .. })) => {
-            file.name() == "superblock"
-        }
-        _ => false,
-    };
-    while !superblock(&rig) {
-        assert!(rig.complete_one().is_empty());
-    }
+    rig.checkpoint_up_to_superblock();
     let events = rig.fail_one(ErrorKind::Other, rng);
     assert!(
         matches!(&events[..], [EngineEvent::Poisoned(fault)] if fault.place == "snap/db/superblock")
@@ -140,18 +129,8 @@ fn a_superblock_write_that_fails_for_another_reason_than_space_stops_the_engine(
 
 #[test]
 fn large_keys_and_values_survive_a_checkpoint_and_a_restart() {
-    let rng = &mut Rng::new(8);
-    let mut rig = Rig::empty(1, 3);
-    let mut batch = Batch::new(Mark::EMPTY);
-    for main in 2..6 {
-        let mut key = vec![b'x'; 1 << 20];
-        key.push(main as u8);
-        batch.push(rig.model.write(key, RevSub::new(main, 0), rng));
-        rig.model.mark.revision.0 = main;
-    }
-    rig.model.mark.applied.index.0 = 9;
-    batch.set_mark(rig.model.mark);
-    rig.engine.absorb(&mut batch);
+    let keys = (2..6).map(|last| [vec![b'x'; 1 << 20], vec![last]].concat());
+    let mut rig = Rig::with_keys(keys, &mut Rng::new(8));
     rig.assert_engine_equal();
     rig.checkpoint();
     rig.reopen(1);
@@ -166,13 +145,7 @@ fn an_index_that_ends_at_a_piece_boundary_survives_a_power_cut() {
     // A long key takes one page of the index for each 4 KiB, so these lengths cross 256 and 512
     // pages.
     for pages in (250..258).chain(506..514) {
-        let mut rig = Rig::empty(1, 3);
-        let mut batch = Batch::new(Mark::EMPTY);
-        batch.push(rig.model.write(vec![b'x'; pages * 4096], RevSub::new(2, 0), rng));
-        rig.model.mark.revision.0 = 2;
-        rig.model.mark.applied.index.0 = 9;
-        batch.set_mark(rig.model.mark);
-        rig.engine.absorb(&mut batch);
+        let mut rig = Rig::with_keys([vec![b'x'; pages * 4096]], rng);
         rig.checkpoint();
         full_pieces += usize::from(rig.disk.len(&rig.disk.find(".pages")).is_multiple_of(PIECE));
         rig.crash(rng);
@@ -189,14 +162,8 @@ fn a_folder_is_used_by_its_own_member_only() {
     let refused = Engine::open(rig.disk.clone(), identity(2), options(1)).err().expect("refused");
     assert!(refused.cause.contains("member n1 of cluster cc"), "{refused}");
     assert!(refused.cause.contains("this is member n2"), "{refused}");
-    let genesis = Batch::new(Mark::EMPTY);
-    let again = Engine::create(
-        rig.disk.clone(),
-        identity(1),
-        options(1),
-        genesis,
-        meta(Mark::EMPTY.applied),
-    );
+    let (genesis, meta) = (Batch::new(Mark::EMPTY), meta(Mark::EMPTY.applied));
+    let again = Engine::create(rig.disk.clone(), identity(1), options(1), genesis, meta);
     assert!(again.err().expect("refused").cause.contains("already"));
     rig.model.assert_equal(&Engine::open(rig.disk, identity(1), options(1)).unwrap());
 }

@@ -51,9 +51,8 @@ fn every_flipped_bit_of_a_sealed_file_is_found_and_its_file_named() {
         let file = rig.disk.find(suffix);
         let bits = rig.disk.len(&file) as u64 * 8;
         for _ in 0..150 {
-            let disk = rig.disk.copy();
             let bit = rng.below(bits) as usize;
-            disk.damage(&file, |bytes| bytes[bit / 8] ^= 1 << (bit % 8));
+            let disk = rig.disk.damaged(&file, |bytes| bytes[bit / 8] ^= 1 << (bit % 8));
             let fault = open_and_read(disk).err().expect("the damage is found");
             assert!(
                 fault.place.contains(&file.to_string()),
@@ -67,8 +66,7 @@ fn every_flipped_bit_of_a_sealed_file_is_found_and_its_file_named() {
 fn a_damaged_block_harms_only_its_own_records() {
     let rig = checkpointed(3);
     let file = rig.disk.find(".values");
-    let disk = rig.disk.copy();
-    disk.damage(&file, |bytes| bytes[41] ^= 1);
+    let disk = rig.disk.damaged(&file, |bytes| bytes[41] ^= 1);
     let engine = open(disk).expect("blocks are verified when they are read");
     let readable = rig.model.readable();
     let outcomes: Vec<_> =
@@ -97,8 +95,7 @@ fn a_reread_block_counts_as_intact_only_if_it_is_intact_on_the_medium() {
         (&bad, &bad, 1, true),
     ];
     for (medium, cache, places, lacks_values) in cases {
-        let disk = Arc::new(rig.disk.copy());
-        disk.damage(&file, |bytes| bytes.clone_from(&bad));
+        let disk = Arc::new(rig.disk.damaged(&file, |bytes| bytes.clone_from(&bad)));
         let mut engine = Engine::open(disk.clone(), identity(1), options(1)).expect("it opens");
         let scan =
             |engine: &Engine| engine.records(RevSub::default(), &mut |_| ControlFlow::Continue(()));
@@ -125,8 +122,7 @@ fn a_scan_ends_where_the_damage_begins() {
     let files = rig.disk.names().into_iter().filter(|name| name.ends_with(".values"));
     let file = files.map(|name| FileName(name.into())).max_by_key(|file| rig.disk.len(file));
     let file = file.expect("there are values");
-    let disk = rig.disk.copy();
-    disk.damage(&file, |bytes| {
+    let disk = rig.disk.damaged(&file, |bytes| {
         let middle = bytes.len() / 2;
         bytes[middle] ^= 1;
     });
@@ -150,18 +146,12 @@ fn shortened_swapped_and_missing_files_are_refused() {
     for suffix in [".manifest", ".pages", ".changes", ".values"] {
         let file = rig.disk.find(suffix);
         for cut in [1, 4096, rig.disk.len(&file)] {
-            let disk = rig.disk.copy();
-            disk.damage(&file, |bytes| bytes.truncate(bytes.len() - cut));
+            let disk = rig.disk.damaged(&file, |bytes| bytes.truncate(bytes.len() - cut));
             refused(disk, &file);
         }
-        let disk = rig.disk.copy();
-        let foreign = other.disk.bytes(&other.disk.find(suffix));
-        disk.damage(&file, |bytes| {
-            let len = bytes.len();
-            *bytes = foreign;
-            bytes.resize(len, 0);
-        });
-        refused(disk, &file);
+        let mut foreign = other.disk.bytes(&other.disk.find(suffix));
+        foreign.resize(rig.disk.len(&file), 0);
+        refused(rig.disk.damaged(&file, |bytes| *bytes = foreign), &file);
         let disk = rig.disk.copy();
         disk.remove(&file);
         refused(disk, &file);
@@ -178,11 +168,9 @@ fn one_good_copy_of_the_superblock_is_enough_and_having_none_is_a_fault() {
     let rig = checkpointed(6);
     let superblock = rig.disk.find("superblock");
     let damaged = |copies: &[usize]| {
-        let disk = rig.disk.copy();
-        disk.damage(&superblock, |bytes| {
+        rig.disk.damaged(&superblock, |bytes| {
             copies.iter().for_each(|copy| bytes[copy * STRIDE + 60] ^= 1)
-        });
-        disk
+        })
     };
     // There were five checkpoints, including the first state. So the last one is in the copies 0
     // and 1.
@@ -232,18 +220,8 @@ fn hot_blocks_are_read_once() {
 
 #[test]
 fn reading_the_first_of_many_large_values_does_not_load_them_all() {
-    let rng = &mut Rng::new(9);
-    let mut rig = Rig::empty(1, 3);
-    let mut batch = Batch::new(Mark::EMPTY);
+    let mut rig = Rig::with_keys((2..22).map(|byte| vec![byte; 200 << 10]), &mut Rng::new(9));
     let at: Vec<RevSub> = (2..22).map(|main| RevSub::new(main, 0)).collect();
-    for at in &at {
-        let key = vec![at.main.0 as u8; 200 << 10];
-        batch.push(rig.model.write(key, *at, rng));
-        rig.model.mark.revision = at.main;
-    }
-    rig.model.mark.applied.index.0 = 9;
-    batch.set_mark(rig.model.mark);
-    rig.engine.absorb(&mut batch);
     rig.checkpoint();
     let mut reads = |wanted: usize| {
         rig.reopen(1);

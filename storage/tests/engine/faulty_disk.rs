@@ -71,6 +71,10 @@ impl FaultyDisk {
         self.list("data").unwrap().iter().map(|(file, _)| file.0.to_string()).collect()
     }
 
+    pub(crate) fn count(&self, suffix: &str) -> usize {
+        self.names().iter().filter(|name| name.ends_with(suffix)).count()
+    }
+
     pub(crate) fn find(&self, suffix: &str) -> FileName {
         FileName(self.names().into_iter().find(|name| name.ends_with(suffix)).unwrap().into())
     }
@@ -85,6 +89,13 @@ impl FaultyDisk {
 
     pub(crate) fn copy(&self) -> FaultyDisk {
         FaultyDisk::of(self.files().image(), self.unsynced().clone())
+    }
+
+    /// A copy in which the content of one file is changed.
+    pub(crate) fn damaged(&self, file: &FileName, change: impl FnOnce(&mut Vec<u8>)) -> FaultyDisk {
+        let copy = self.copy();
+        copy.damage(file, change);
+        copy
     }
 
     pub(crate) fn bytes(&self, file: &FileName) -> Vec<u8> {

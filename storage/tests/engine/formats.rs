@@ -58,10 +58,6 @@ fn change(rig: &mut Rig, numbers: impl Iterator<Item = u64>, reclaim: Reclaim, r
     rig.save(reclaim);
 }
 
-fn count(rig: &Rig, suffix: &str) -> usize {
-    rig.disk.names().iter().filter(|name| name.ends_with(suffix)).count()
-}
-
 #[test]
 fn a_checkpoint_writes_the_changes_until_they_reach_their_share_of_the_pages() {
     let rng = &mut Rng::new(1);
@@ -74,12 +70,12 @@ fn a_checkpoint_writes_the_changes_until_they_reach_their_share_of_the_pages() {
     for files in 1..=share {
         // Each of these keys is in a page of its own.
         change(&mut rig, (0..50).map(|nth| nth * 200), Reclaim::Nothing, rng);
-        assert_eq!((rig.disk.find(".pages"), count(&rig, ".changes")), (pages.clone(), files));
+        assert_eq!((rig.disk.find(".pages"), rig.disk.count(".changes")), (pages.clone(), files));
         assert_eq!(rig.disk.len(&rig.disk.find(".changes")), 4096);
     }
     rig.reopen(3);
     change(&mut rig, 0..200, Reclaim::Nothing, rng);
-    assert!(rig.disk.find(".pages") != pages && count(&rig, ".changes") == 0);
+    assert!(rig.disk.find(".pages") != pages && rig.disk.count(".changes") == 0);
     rig.crash(rng);
 }
 
@@ -90,6 +86,6 @@ fn small_value_files_are_merged() {
     for number in 0..100 {
         change(&mut rig, number..=number, Reclaim::SmallFiles, rng);
     }
-    assert!(count(&rig, ".values") < 60, "large values stay in files of their own");
+    assert!(rig.disk.count(".values") < 60, "large values stay in files of their own");
     rig.crash(rng);
 }

@@ -12,18 +12,13 @@ use super::rig::{Rig, identity, options};
 fn at_the_superblock(rng: &mut Rng) -> Rig {
     let mut rig = Rig::lived(20, 20, rng);
     rig.absorb(rng);
-    rig.publish();
-    assert!(rig.begin_checkpoint());
-    let is_superblock = |rig: &Rig| matches!(rig.ops.front(), Some((_, DiskOp::Write { file, .. })) if file.name() == "superblock");
-    while !is_superblock(&rig) {
-        assert!(rig.complete_one().is_empty());
-    }
+    rig.checkpoint_up_to_superblock();
     rig
 }
 
 /// Writes the pending superblock without a sync, and leaves its operation pending.
 fn write_unsynced_superblock(rig: &Rig) {
-    let Some((_, DiskOp::Write { file, parts, .. })) = rig.ops.front() else {
+    let Some((_, DiskOp::Write { file, parts, .. })) = rig.ops.first() else {
         unreachable!("a superblock waits")
     };
     let parts = parts.iter().map(|(offset, copy)| (*offset, Buffer::from_slice(copy))).collect();
@@ -83,8 +78,7 @@ fn an_engine_that_has_opened_on_a_full_disk_can_discard_both_states() {
     rig.disk.set_full(false);
     assert_eq!(rig.perform_all(), []);
     assert!(rig.engine.lacks_state() && !rig.engine.waits_for_room());
-    let names = rig.disk.names();
-    assert_eq!(names.len(), 3, "the superblock, the manifest and the marker: {names:?}");
+    rig.assert_only_small_files();
 }
 
 #[test]
@@ -107,7 +101,7 @@ fn a_crash_while_two_states_are_discarded_leaves_a_whole_state_or_none() {
             rig.complete_one();
             // The member forgets that it has discarded its state only if it crashes between
             // removing the `.discarded` file and recreating it.
-            let is_forgotten = matches!(rig.ops.front(), Some((_, DiskOp::Create { .. })));
+            let is_forgotten = matches!(rig.ops.first(), Some((_, DiskOp::Create { .. })));
             for disk in [rig.disk.copy(), rig.disk.crash(Vec::new(), rng)].map(Arc::new) {
                 let engine = Engine::rescue(disk.clone(), identity(1), options(seed), &|_| true);
                 let (engine, names) = (engine.expect("it opens"), disk.names());

@@ -46,7 +46,7 @@ fn an_imported_state_is_opened_like_any_other() {
         let engine = engine.expect("it is whole");
         model.assert_equal(&engine.snapshot());
         assert_eq!(engine.log_restart(), model.mark.applied);
-        let count = |suffix| disk.names().iter().filter(|name| name.ends_with(suffix)).count();
+        let count = |suffix| disk.count(suffix);
         assert_eq!((count(".pages"), count(".manifest")), (1, 1), "the first import left files");
         let again = Import::new(disk, identity(1), options(0));
         assert!(again.is_err_and(|fault| fault.cause == "there is a state already"));

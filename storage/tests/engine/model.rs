@@ -19,12 +19,8 @@ pub(crate) struct Model {
 
 impl Model {
     pub(crate) fn new() -> Model {
-        Model {
-            mark: Mark::EMPTY,
-            rows: BTreeMap::new(),
-            records: BTreeMap::new(),
-            tables: BTreeMap::new(),
-        }
+        let (rows, records, tables) = Default::default();
+        Model { mark: Mark::EMPTY, rows, records, tables }
     }
 
     /// The next random batch. The model has applied it already.
@@ -91,13 +87,7 @@ impl Model {
         let tombstone = live.is_some() && rng.chance(30);
         let value_len = if rng.chance(3) { 20_000 + rng.below(40_000) } else { rng.below(300) };
         let row = match tombstone {
-            true => Row {
-                modified: at,
-                created: Revision(0),
-                version: 0,
-                lease: LeaseId::NONE,
-                value_len: 0,
-            },
+            true => Row::tombstone(at),
             false => Row {
                 modified: at,
                 created: live.map_or(at.main, |row| row.created),
@@ -161,15 +151,10 @@ impl Model {
         let from = readable.keys().nth(readable.len() / 3).copied().unwrap_or_default();
         for from in [RevSub::default(), from, RevSub::new(from.main.0, from.sub + 1)] {
             let found = records(view, from);
-            assert!(
-                found.iter().all(|r| self.records.get(&r.at) == Some(r)),
-                "records from {from}"
-            );
-            let found = found.into_iter().filter(|record| readable.contains_key(&record.at));
-            assert!(
-                found.eq(readable.range(from..).map(|(_, r)| r.clone())),
-                "records from {from}"
-            );
+            let what = format!("records from {from}");
+            assert!(found.iter().all(|r| self.records.get(&r.at) == Some(r)), "{what}");
+            let found = found.iter().filter(|record| readable.contains_key(&record.at));
+            assert!(found.eq(readable.range(from..).map(|(_, record)| record)), "{what}");
         }
         for table in Table::ALL {
             self.assert_table_equal(table, view);

@@ -28,11 +28,9 @@ fn a_real_directory_keeps_the_state() {
     let dir = scratch.path().join("member");
     let rng = &mut Rng::new(1);
     let mut model = Model::new();
+    let open = || Arc::new(FileDisk::open_with(&dir, Default::default()).expect("it is free"));
     {
-        let disk = Arc::new(
-            FileDisk::open_with(&dir, Default::default())
-                .expect("the temporary directory can be written"),
-        );
+        let disk = open();
         let genesis = model.batch(rng);
         let at = meta(model.mark.applied);
         let mut engine = Engine::create(disk.clone(), identity(1), options(1), genesis, at)
@@ -43,9 +41,7 @@ fn a_real_directory_keeps_the_state() {
             model.assert_equal(&engine);
         }
     }
-    let disk = Arc::new(
-        FileDisk::open_with(&dir, Default::default()).expect("the directory is free again"),
-    );
+    let disk = open();
     model.assert_equal(&Engine::open(disk.clone(), identity(1), options(2)).expect("it opens"));
     let files = disk.list("data").expect("the folder is there");
     assert_eq!(

@@ -59,10 +59,9 @@ fn lacking(blocks: usize) -> Rig {
 
 /// The messages that the member sends until it has to wait.
 fn sent_repairs(rig: &mut Rig) -> Vec<Repair> {
-    let (mut ops, mut sent) = (Vec::new(), Vec::new());
-    while let Some(out) = rig.engine.continue_repairs(&mut ops) {
+    let mut sent = Vec::new();
+    while let Some(out) = rig.engine.continue_repairs(&mut rig.ops) {
         sent.extend(out.messages.into_iter().map(|(_, message)| message));
-        rig.ops.extend(ops.drain(..));
         rig.perform_all();
     }
     sent

@@ -1,6 +1,5 @@
 //! An engine on a disk that can crash, with a simple model of its state.
 
-use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
@@ -9,7 +8,7 @@ use holdfast_core::message::{SnapshotMeta, Transfer};
 use holdfast_core::node::output::Reclaim;
 use holdfast_core::store::{Batch, Mark, Record, Store, View};
 use holdfast_core::support::rng::Rng;
-use holdfast_storage::disk::{Disk, DiskOp, Token};
+use holdfast_storage::disk::{Disk, DiskOp, Done, Token};
 use holdfast_storage::engine::{
     Engine, EngineEvent, EngineIdentity, EngineOptions, Sizes, ValueCache,
 };
@@ -26,7 +25,7 @@ pub(crate) struct Rig {
     /// written. The others have failed, but their superblocks may have reached the disk.
     pub begun: Vec<Model>,
     pub durable: Model,
-    pub ops: VecDeque<(Token, DiskOp)>,
+    pub ops: Vec<(Token, DiskOp)>,
 }
 
 pub(crate) fn identity(member: u64) -> EngineIdentity {
@@ -68,14 +67,9 @@ pub(crate) fn counts_for(record: &Record) -> u64 {
 
 impl Rig {
     pub(crate) fn new(member: u64, rng: &mut Rng) -> Rig {
-        let disk = Arc::new(FaultyDisk::default());
         let mut model = Model::new();
         let genesis = model.batch(rng);
-        let meta = meta(model.mark.applied);
-        let engine =
-            Engine::create(disk.clone(), identity(member), options(rng.next()), genesis, meta)
-                .expect("an empty disk takes a new engine");
-        Rig::around(disk, engine, model)
+        Rig::create(member, rng.next(), genesis, model)
     }
 
     /// Member 1 after applying this many batches. A checkpoint follows each batch with the given
@@ -93,17 +87,28 @@ impl Rig {
     }
 
     pub(crate) fn empty(member: u64, seed: u64) -> Rig {
-        let disk = Arc::new(FaultyDisk::default());
-        let genesis = Batch::new(Mark::EMPTY);
-        let meta = meta(Position::default());
-        let engine = Engine::create(disk.clone(), identity(member), options(seed), genesis, meta)
-            .expect("an empty disk takes a new engine");
-        Rig::around(disk, engine, Model::new())
+        Rig::create(member, seed, Batch::new(Mark::EMPTY), Model::new())
     }
 
-    fn around(disk: Arc<FaultyDisk>, engine: Engine, model: Model) -> Rig {
+    fn create(member: u64, seed: u64, genesis: Batch, model: Model) -> Rig {
+        let (disk, meta) = (Arc::new(FaultyDisk::default()), meta(model.mark.applied));
+        let engine = Engine::create(disk.clone(), identity(member), options(seed), genesis, meta)
+            .expect("an empty disk takes a new engine");
         let (published, durable) = (model.clone(), model.clone());
-        Rig { disk, engine, model, published, begun: Vec::new(), durable, ops: VecDeque::new() }
+        Rig { disk, engine, model, published, begun: Vec::new(), durable, ops: Vec::new() }
+    }
+
+    /// Member 1 with the default sizes, after one batch that puts each key in a revision of its own.
+    pub(crate) fn with_keys(keys: impl IntoIterator<Item = Vec<u8>>, rng: &mut Rng) -> Rig {
+        let (mut rig, mut batch) = (Rig::empty(1, 3), Batch::new(Mark::EMPTY));
+        for (main, key) in (2..).zip(keys) {
+            batch.push(rig.model.write(key, RevSub::new(main, 0), rng));
+            rig.model.mark.revision.0 = main;
+        }
+        rig.model.mark.applied.index.0 = 9;
+        batch.set_mark(rig.model.mark);
+        rig.engine.absorb(&mut batch);
+        rig
     }
 
     pub(crate) fn absorb(&mut self, rng: &mut Rng) {
@@ -122,46 +127,48 @@ impl Rig {
     }
 
     fn begin(&mut self, reclaim: Reclaim) -> bool {
-        let mut ops = Vec::new();
         let meta = meta(self.published.mark.applied);
-        let begun = self.engine.begin_checkpoint(meta, reclaim, &mut ops);
-        self.ops.extend(ops);
+        let begun = self.engine.begin_checkpoint(meta, reclaim, &mut self.ops);
         if begun {
             self.begun.push(self.published.clone());
         }
         begun
     }
 
+    /// Begins a checkpoint of the current state, and stops before the write of its superblock.
+    pub(crate) fn checkpoint_up_to_superblock(&mut self) {
+        self.publish();
+        assert!(self.begin_checkpoint());
+        while !matches!(&self.ops[0].1, DiskOp::Write { file, .. } if file.name() == "superblock") {
+            assert_eq!(self.complete_one(), []);
+        }
+    }
+
     /// Orders the removal of the state's files. Returns false if the engine refuses that.
     pub(crate) fn discard_state(&mut self) -> bool {
-        let mut ops = Vec::new();
-        let is_discarded = self.engine.discard_state(&mut ops);
-        self.ops.extend(ops);
-        is_discarded
+        self.engine.discard_state(&mut self.ops)
+    }
+
+    fn next_op(&mut self) -> Option<(Token, DiskOp)> {
+        (!self.ops.is_empty()).then(|| self.ops.remove(0))
     }
 
     /// Performs the oldest waiting operation.
     pub(crate) fn complete_one(&mut self) -> Vec<EngineEvent> {
-        let Some((token, op)) = self.ops.pop_front() else { return Vec::new() };
+        let Some((token, op)) = self.next_op() else { return Vec::new() };
         let result = self.disk.perform(op);
         self.complete(token, result)
     }
 
     /// Lets the oldest waiting operation fail, perhaps after it was partly done.
     pub(crate) fn fail_one(&mut self, kind: io::ErrorKind, rng: &mut Rng) -> Vec<EngineEvent> {
-        let Some((token, op)) = self.ops.pop_front() else { return Vec::new() };
+        let Some((token, op)) = self.next_op() else { return Vec::new() };
         self.disk.kill(vec![op], rng);
         self.complete(token, Err(kind.into()))
     }
 
-    fn complete(
-        &mut self,
-        token: Token,
-        result: io::Result<holdfast_storage::disk::Done>,
-    ) -> Vec<EngineEvent> {
-        let mut ops = Vec::new();
-        let events = self.engine.completed(token.number, result, &mut ops);
-        self.ops.extend(ops);
+    fn complete(&mut self, token: Token, result: io::Result<Done>) -> Vec<EngineEvent> {
+        let events = self.engine.completed(token.number, result, &mut self.ops);
         for event in &events {
             if let EngineEvent::Checkpointed { at } = event {
                 self.durable = self.begun.pop().expect("what is flushed was begun");
@@ -174,10 +181,7 @@ impl Rig {
     }
 
     pub(crate) fn tick(&mut self, out: &mut Vec<(MemberId, Transfer)>) -> Vec<EngineEvent> {
-        let mut ops = Vec::new();
-        let events = self.engine.tick(out, &mut ops);
-        self.ops.extend(ops);
-        events
+        self.engine.tick(out, &mut self.ops)
     }
 
     /// Performs all waiting operations, and those that follow from them.
@@ -251,11 +255,16 @@ impl Rig {
         assert_eq!(self.engine.kept_bytes(), kept);
     }
 
+    #[track_caller]
+    pub(crate) fn assert_only_small_files(&self) {
+        let names = self.disk.names();
+        assert_eq!(names.len(), 3, "the superblock, the manifest and the marker: {names:?}");
+    }
+
     /// Asserts that the only files are one superblock, one manifest, one page file, value files and
     /// change files.
     pub(crate) fn assert_no_leftovers(&self) {
-        let names = self.disk.names();
-        let count = |suffix| names.iter().filter(|name| name.ends_with(suffix)).count();
+        let (names, count) = (self.disk.names(), |suffix| self.disk.count(suffix));
         let counts = (count("superblock"), count(".manifest"), count(".pages"));
         assert_eq!(counts, (1, 1, 1), "{names:?}");
         assert_eq!(names.len(), 3 + count(".values") + count(".changes"), "{names:?}");

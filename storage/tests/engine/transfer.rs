@@ -115,9 +115,7 @@ impl Pair {
             SENDER => (&mut self.rigs[0], RECEIVER),
             _ => (&mut self.rigs[1], SENDER),
         };
-        let mut ops = Vec::new();
-        let events = rig.engine.transfer(from, message, &mut ops, &mut self.link);
-        rig.ops.extend(ops);
+        let events = rig.engine.transfer(from, message, &mut rig.ops, &mut self.link);
         self.note(events);
     }
 
@@ -152,13 +150,30 @@ impl Pair {
         panic!("the transfer does not end: {:?} {:?}", self.staged, self.shipped);
     }
 
+    fn send_two_chunks(&mut self, rng: &mut Rng) {
+        self.ship(5);
+        while self.chunks < 2 {
+            self.step(rng);
+        }
+    }
+
+    /// Sends the checkpoint with random steps, until the receiver has verified it.
+    fn stage(&mut self, rng: &mut Rng) {
+        self.ship(5);
+        self.run_until_staged(rng);
+    }
+
+    /// Like `stage`, and the receiver installs the snapshot.
+    fn transfer(&mut self, rng: &mut Rng) {
+        self.stage(rng);
+        self.install();
+    }
+
     fn install(&mut self) {
         let meta = self.staged.take().expect("a snapshot is staged");
         let mark = self.rigs[0].durable.mark;
         let receiver = &mut self.rigs[1];
-        let mut ops = Vec::new();
-        receiver.engine.install(&meta, &mut ops);
-        receiver.ops.extend(ops);
+        receiver.engine.install(&meta, &mut receiver.ops);
         let events = receiver.perform_all();
         assert!(events.contains(&EngineEvent::Installed { meta, mark }), "{events:?}");
         self.receiver_is(self.rigs[0].durable.clone());
@@ -209,38 +224,28 @@ fn the_sender_keeps_its_files_exactly_until_the_transfer_ends() {
         pair.rigs[0].absorb(rng);
         pair.rigs[0].checkpoint();
     }
-    let manifests = |pair: &Pair| {
-        pair.rigs[0].disk.names().iter().filter(|name| name.ends_with("manifest")).count()
-    };
+    let manifests = |pair: &Pair| pair.rigs[0].disk.count("manifest");
     assert_eq!(manifests(&pair), 2, "the present one and the one on its way");
     assert!(!pair.rigs[0].engine.ship(RECEIVER, &meta, Term(5), &mut Vec::new()), "it is gone");
+    let install_staged = |rig: &mut Rig, events: Vec<EngineEvent>| {
+        for event in events {
+            if let EngineEvent::Staged { meta, .. } = event {
+                rig.engine.install(&meta, &mut rig.ops);
+            }
+        }
+    };
     while pair.rigs[1].engine.mark() != shipped.mark {
-        match pair.link.pop() {
-            Some((to, message)) => {
-                let mut ops = Vec::new();
-                let which = usize::from(to == RECEIVER);
-                let from = [RECEIVER, SENDER][which];
-                let rig = &mut pair.rigs[which];
-                let events = rig.engine.transfer(from, message, &mut ops, &mut pair.link);
-                for event in events {
-                    if let EngineEvent::Staged { meta, .. } = event {
-                        rig.engine.install(&meta, &mut ops);
-                    }
-                }
-                rig.ops.extend(ops);
-            }
-            None => {
-                for rig in &mut pair.rigs {
-                    for event in rig.complete_one() {
-                        if let EngineEvent::Staged { meta, .. } = event {
-                            let mut ops = Vec::new();
-                            rig.engine.install(&meta, &mut ops);
-                            rig.ops.extend(ops);
-                        }
-                    }
-                    rig.engine.outgoing(&mut pair.link);
-                }
-            }
+        if let Some((to, message)) = pair.link.pop() {
+            let which = usize::from(to == RECEIVER);
+            let (from, rig) = ([RECEIVER, SENDER][which], &mut pair.rigs[which]);
+            let events = rig.engine.transfer(from, message, &mut rig.ops, &mut pair.link);
+            install_staged(rig, events);
+            continue;
+        }
+        for rig in &mut pair.rigs {
+            let events = rig.complete_one();
+            install_staged(rig, events);
+            rig.engine.outgoing(&mut pair.link);
         }
     }
     shipped.assert_equal(&pair.rigs[1].engine);
@@ -258,18 +263,14 @@ fn the_sender_keeps_its_files_exactly_until_the_transfer_ends() {
 fn a_broken_transfer_resumes_and_shared_value_files_are_not_sent() {
     let rng = &mut Rng::new(51);
     let mut pair = Pair::new(rng);
-    pair.ship(5);
-    pair.run_until_staged(rng);
+    pair.stage(rng);
     let all = std::mem::take(&mut pair.chunks);
     pair.install();
     // Only new files have to be sent.
     pair.rigs[0].absorb(rng);
     pair.rigs[0].checkpoint();
     (pair.staged, pair.shipped) = (None, None);
-    pair.ship(5);
-    while pair.chunks < 2 {
-        pair.step(rng);
-    }
+    pair.send_two_chunks(rng);
     // The link breaks. The leader of another term offers the same checkpoint.
     pair.link.clear();
     pair.ship(6);
@@ -294,9 +295,7 @@ fn a_page_file_that_both_members_have_is_not_sent_again() {
         pair.rigs[0].absorb(rng);
         pair.rigs[0].save(Reclaim::Nothing);
         (pair.staged, pair.shipped) = (None, None);
-        pair.ship(5);
-        pair.run_until_staged(rng);
-        pair.install();
+        pair.transfer(rng);
         assert_eq!(pair.rigs[1].disk.find(".pages"), pages);
     }
     pair.rigs[1].crash(rng);
@@ -309,19 +308,14 @@ fn a_value_file_that_is_not_sent_stays_while_the_receiver_reclaims() {
     for seed in 0..20 {
         let rng = &mut Rng::new(seed);
         let mut pair = Pair::new(rng);
-        pair.ship(5);
-        pair.run_until_staged(rng);
-        pair.install();
+        pair.transfer(rng);
         for _ in 0..60 {
             pair.rigs[0].absorb(rng);
         }
         pair.rigs[0].save(Reclaim::Nothing);
         (pair.staged, pair.shipped, pair.chunks) = (None, None, 0);
         let reader = pair.rigs[1].engine.snapshot();
-        pair.ship(5);
-        while pair.chunks < 2 {
-            pair.step(rng);
-        }
+        pair.send_two_chunks(rng);
         // A receiver whose log overtakes the snapshot gives it up. A batch has up to three entries.
         while pair.rigs[1].model.mark.applied.index.0 + 3 < pair.meta().at.index.0 {
             pair.rigs[1].absorb(rng);
@@ -337,10 +331,7 @@ fn a_value_file_that_is_not_sent_stays_while_the_receiver_reclaims() {
 fn a_transfer_that_the_log_has_overtaken_leaves_no_files() {
     let rng = &mut Rng::new(57);
     let mut pair = Pair::new(rng);
-    pair.ship(5);
-    while pair.chunks < 2 {
-        pair.step(rng);
-    }
+    pair.send_two_chunks(rng);
     // The sender is gone, and another leader has sent the missing entries.
     let (at, receiver) = (pair.meta().at, &mut pair.rigs[1]);
     while receiver.model.mark.applied.index <= at.index {
@@ -380,9 +371,7 @@ fn a_crash_at_any_moment_leaves_the_old_or_the_new_state() {
                 receiver.complete_one();
             }
         }
-        let mut ops = Vec::new();
-        receiver.engine.install(&meta, &mut ops);
-        receiver.ops.extend(ops);
+        receiver.engine.install(&meta, &mut receiver.ops);
         for _ in 0..rng.below(8) {
             receiver.complete_one();
         }
@@ -405,13 +394,10 @@ fn a_crash_at_any_moment_leaves_the_old_or_the_new_state() {
 fn a_discarded_snapshot_leaves_no_files() {
     let rng = &mut Rng::new(52);
     let mut pair = Pair::new(rng);
-    pair.ship(5);
-    pair.run_until_staged(rng);
+    pair.stage(rng);
     let receiver = &mut pair.rigs[1];
     assert!(receiver.disk.names().len() > 5);
-    let mut ops = Vec::new();
-    receiver.engine.discard(pair.staged.as_ref().expect("staged").at, &mut ops);
-    receiver.ops.extend(ops);
+    receiver.engine.discard(pair.staged.as_ref().expect("staged").at, &mut receiver.ops);
     receiver.perform_all();
     receiver.assert_no_leftovers();
     receiver.model.assert_equal(&receiver.engine);
@@ -487,13 +473,11 @@ fn invalid_transfer_messages_from_a_peer_are_refused_and_harm_nothing() {
             }
             _ => Transfer::Stop { number: rng.below(3) },
         };
-        let (mut ops, mut out) = (Vec::new(), Vec::new());
         let from = MemberId(rng.between(2, 3));
-        let events = rig.engine.transfer(from, message, &mut ops, &mut out);
+        let events = rig.engine.transfer(from, message, &mut rig.ops, &mut Vec::new());
         // A snapshot that this member does not need is reported as staged, whatever its files are.
         let old = |event: &EngineEvent| matches!(event, EngineEvent::Staged { meta, .. } if meta.at.index <= applied);
         assert!(events.iter().all(old), "{events:?} in round {round}");
-        rig.ops.extend(ops);
         let events = rig.complete_one();
         let refused = |event: &EngineEvent| matches!(event, EngineEvent::SnapshotRefused { .. });
         assert!(events.iter().all(refused), "{events:?} in round {round}");
@@ -561,9 +545,8 @@ fn an_offer_with_the_names_of_the_receivers_own_files_harms_none_of_them() {
         let files = names.map(|name| (name, 0)).to_vec();
         let meta = meta(Position::new(1000, 9));
         let offer = Transfer::Offer { number: 1, meta, term: Term(9), files };
-        let (mut ops, mut out) = (Vec::new(), Vec::new());
-        rig.engine.transfer(RECEIVER, offer, &mut ops, &mut out);
-        rig.ops.extend(ops);
+        let mut out = Vec::new();
+        rig.engine.transfer(RECEIVER, offer, &mut rig.ops, &mut out);
         assert!(rig.perform_all().is_empty());
         rig.engine.outgoing(&mut out);
         assert_eq!(out.last(), Some(&(RECEIVER, Transfer::Stop { number: 1 })));
@@ -614,9 +597,7 @@ fn a_receiver_asks_for_an_index_file_that_has_rotted_on_its_own_disk() {
         (0..40).for_each(|_| pair.rigs[0].absorb(rng));
         pair.rigs[0].checkpoint();
     }
-    pair.ship(5);
-    pair.run_until_staged(rng);
-    pair.install();
+    pair.transfer(rng);
     let pages = pair.rigs[1].disk.find(".pages");
     pair.rigs[1].disk.damage(&pages, |bytes| bytes[100] ^= 1);
     pair.rigs[0].absorb(rng);

@@ -55,6 +55,12 @@ impl Case {
         texts.collect()
     }
 
+    #[track_caller]
+    fn refuses(&self, part: &str) {
+        let refusal = self.open().err().expect("is refused");
+        assert!(refusal.contains(part), "{refusal}");
+    }
+
     fn delete_member(&self) {
         Step::Remove(self.layout.member.clone()).run().expect("is removed");
     }
@@ -191,8 +197,7 @@ fn a_member_folder_that_was_used_does_not_replace_data_in_the_side_folder() {
     fs::create_dir(case.layout.side.join("data")).expect("is made");
     assert_eq!(case.served(), ["new"; 4], "an empty folder is no data");
     case.fill("holdfast", "backup");
-    let refusal = case.open().err().expect("either folder may be the restore");
-    assert!(refusal.contains("is no new restore"), "{refusal}");
+    case.refuses("is no new restore");
     fs::remove_dir_all(&case.layout.side).expect("is removed");
     assert_eq!(case.served(), ["new"; 4]);
 }
@@ -249,8 +254,7 @@ fn a_log_is_not_given_up_if_the_whole_data_directory_is_missing() {
     case.served();
     fs::remove_dir_all(&case.layout.data_dir).expect("is removed");
     for _ in 0..2 {
-        let refusal = case.open().err().expect("its disk may not be mounted");
-        assert!(refusal.contains("choose an empty directory"), "{refusal}");
+        case.refuses("choose an empty directory");
     }
 }
 
@@ -351,8 +355,7 @@ fn a_restore_that_was_copied_over_other_files_starts_without_them() {
         });
         let case = new();
         fs::remove_file(case.layout.member.join("snap/db/1.values")).expect("is there");
-        let refusal = case.open().err().expect("the copy is incomplete");
-        assert!(refusal.contains("copy the restored folder again"), "{refusal}");
+        case.refuses("copy the restored folder again");
     }
 }
 
@@ -369,10 +372,13 @@ fn the_member_folder_may_be_a_link_to_another_file_system() {
     assert_eq!(case.served(), ["old"; 4]);
     assert!(other.join("snap/db/superblock").exists());
     fs::remove_dir_all(other).expect("is removed");
-    let refusal = case.open().err().expect("the link leads nowhere");
-    assert!(refusal.contains("mount the disk that it leads to"), "{refusal}");
+    case.refuses("mount the disk that it leads to");
     fs::create_dir(other).expect("is made");
     assert_eq!(case.served(), [""; 0]);
+}
+
+fn succeeds(command: &mut Command) {
+    assert!(command.status().expect("runs").success());
 }
 
 /// Whether this process has its own mount namespace. If not, runs `test` in a process that has one.
@@ -401,17 +407,15 @@ fn a_mount_point_that_would_have_to_move_is_refused() {
     if !has_own_mounts("a_mount_point_that_would_have_to_move_is_refused") {
         return;
     }
-    let succeeds = |command: &mut Command| assert!(command.status().expect("runs").success());
+
     for name in ["data", "wal"] {
         let case = Case::released(None);
         let mount = case.layout.side.join(name);
         succeeds(Command::new("mount").arg("--bind").arg(&mount).arg(&mount));
         case.move_in();
-        let refusal = case.open().err().expect("the former data cannot be set aside");
-        assert!(refusal.contains(&format!("holdfast/{name} is a mount point")), "{refusal}");
+        case.refuses(&format!("holdfast/{name} is a mount point"));
         case.delete_member();
-        let refusal = case.open().err().expect("the data would leave its disk");
-        assert!(refusal.contains("mount or link that data"), "{refusal}");
+        case.refuses("mount or link that data");
         case.move_in();
         succeeds(Command::new("umount").arg("--lazy").arg(&mount));
         assert_eq!(case.served(), ["new"; 4], "{name}");
@@ -437,7 +441,7 @@ fn files_are_made_on_a_file_system_without_a_size() {
     if !has_own_mounts("files_are_made_on_a_file_system_without_a_size") {
         return;
     }
-    let succeeds = |command: &mut Command| assert!(command.status().expect("runs").success());
+
     let scratch = Scratch::new("no-size");
     succeeds(Command::new("mount").args(["-t", "ramfs", "none"]).arg(scratch.path()));
     let disk = FileDisk::open_with(scratch.path(), Default::default()).expect("opens");
@@ -464,8 +468,7 @@ fn ambiguous_data_directories_are_refused() {
         let case = Case::released(None);
         case.served();
         case.scratch.write(file, "x");
-        let refusal = case.open().err().expect("is refused");
-        assert!(refusal.contains(wanted), "{refusal}");
+        case.refuses(wanted);
     };
     refused("dir/member/migrating", "is an incomplete copy");
     refused("dir/member/data/superblock", "a backup or a restore of an earlier release");

@@ -31,7 +31,7 @@ const PACE: Pace = Pace {
 };
 
 /// The object store, and the log that all members apply.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Place {
     objects: BTreeMap<String, (Object, Option<LogObject>)>,
     owners: Vec<Owner>,
@@ -73,9 +73,33 @@ impl Place {
         self.log.push(Entry { at, kind: EntryKind::Normal, data });
     }
 
+    /// Lets some seconds pass, and appends an entry.
+    fn append_after(&mut self, seconds: u64, term: u64) {
+        self.seconds += seconds;
+        self.append(term);
+    }
+
     fn put(&mut self, name: Name, bytes: u64, log_object: Option<LogObject>) {
         let object = Object { name, bytes, written: self.time() };
         self.objects.insert(name.to_string(), (object, log_object));
+    }
+
+    /// Stores a snapshot in the first timeline, as another member would.
+    fn put_base(&mut self, end: Moment) {
+        self.put(Name { timeline: Timeline::FIRST, content: Content::Base(end) }, 300, None);
+    }
+
+    /// The moment after an entry of the log, at the present time.
+    fn moment(&self, index: usize) -> Moment {
+        Moment { at: self.log[index - 1].at, revision: Revision(index as i64), time: self.time() }
+    }
+
+    /// What a current member sees that has applied the whole log.
+    fn seen(&self, births: Vec<u64>) -> Seen {
+        let applied = self.log.last().map_or(Position::default(), |last| last.at);
+        let (durable, revision) = (applied.index, Revision(applied.index.0 as i64));
+        let (now, time) = (self.now(), self.time());
+        Seen { now, time, is_current: true, durable, applied, revision, births }
     }
 
     fn listed(&self, after: Option<(Timeline, Index)>) -> Listing {
@@ -231,12 +255,8 @@ impl Member {
             }
             self.archiver.done(now, Done::Saved(if fails { Err(()) } else { Ok(300) }));
         }
-        let applied = place.log.last().map_or(Position::default(), |last| last.at);
-        let (durable, revision) = (applied.index, Revision(applied.index.0 as i64));
-        self.archiver.leads(leads, applied.index);
-        let is_current = true;
-        let births = vec![self.birth];
-        let seen = Seen { now, time: place.time(), is_current, durable, applied, revision, births };
+        let seen = place.seen(vec![self.birth]);
+        self.archiver.leads(leads, seen.durable);
         loop {
             match self.archiver.next(&seen) {
                 Some(Order::Save(name)) => self.saving = Some(name),
@@ -288,8 +308,7 @@ fn entries_that_the_log_cannot_keep_become_a_gap_and_a_snapshot_ends_it() {
     });
     let before = place.restore();
     for _ in 0..60 {
-        place.seconds += 1;
-        place.append(1);
+        place.append_after(1, 1);
         leader.turn(&mut place, true, &mut || (true, false));
     }
     assert_eq!((leader.archiver.counts().gaps, place.restore()), (1, before));
@@ -310,8 +329,7 @@ fn a_member_counts_as_failing_only_until_the_archive_works_again() {
     let mut members = [Member::new(0, &place), Member::new(0, &place)];
     for fails in [false, true, false] {
         for _ in 0..30 {
-            place.seconds += 1;
-            place.append(2);
+            place.append_after(1, 2);
             for (member, leads) in members.iter_mut().zip([true, false]) {
                 member.turn(&mut place, leads, &mut || (fails, false));
             }
@@ -327,8 +345,7 @@ fn a_follower_writes_what_the_leader_cannot() {
     place.append(1);
     let mut members = [Member::new(0, &place), Member::new(0, &place)];
     for second in 0..60 {
-        place.seconds += 1;
-        place.append(1);
+        place.append_after(1, 1);
         let [leader, follower] = &mut members;
         leader.turn(&mut place, true, &mut || (second > 5, false));
         follower.turn(&mut place, false, &mut well);
@@ -360,13 +377,11 @@ fn a_listing_of_the_archives_end_does_not_count_earlier_missing_entries_as_archi
     let mut place = Place::default();
     let mut leader = Member::new(0, &place);
     for _ in 0..30 {
-        place.seconds += 2;
-        place.append(1);
+        place.append_after(2, 1);
         leader.turn(&mut place, true, &mut well);
     }
     (0..10).for_each(|_| place.append(1));
-    let end = Moment { at: place.log[39].at, revision: Revision(40), time: place.time() };
-    place.put(Name { timeline: Timeline::FIRST, content: Content::Base(end) }, 300, None);
+    place.put_base(place.moment(40));
     let mut follower = Member::new(0, &place);
     follower.apply(&place);
     let archiver = &mut follower.archiver;
@@ -445,8 +460,7 @@ fn the_archive_becomes_complete_again_after_random_failures() {
 /// Runs the member for some seconds in which the log grows.
 fn run(place: &mut Place, member: &mut Member, leads: bool) {
     for _ in 0..6 {
-        place.seconds += 3;
-        place.append(2);
+        place.append_after(3, 2);
         member.turn(place, leads, &mut well);
     }
 }

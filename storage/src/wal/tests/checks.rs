@@ -53,23 +53,18 @@ fn a_batch_is_read_only_if_its_header_fits_its_place_and_its_records() {
         Header { first: Index(2), ..good },
         Header { last_term: Term(2), ..good },
     ] {
-        let mut image = world.disk.image();
-        let bytes = image.get_mut(&file).expect("it is there");
-        bytes[good.offset as usize..][..HEADER].copy_from_slice(&header.encode());
+        let place = good.offset as usize..good.offset as usize + HEADER;
+        let image = world.changed(&file, |bytes| bytes[place].copy_from_slice(&header.encode()));
         let read = world.wal.locate(Index(1), Index(4), u64::MAX);
-        assert_eq!(
-            read.entries(&MemoryDisk::from_image(image)).is_ok(),
-            header == good,
-            "{header:?}"
-        );
+        let is_read = read.entries(&MemoryDisk::from_image(image)).is_ok();
+        assert_eq!(is_read, header == good, "{header:?}");
     }
 }
 
 #[test]
 fn a_read_returns_at_least_one_entry_and_more_only_within_its_limits() {
     let mut world = written().0;
-    world.append(vec![entry(4, 1, 1)], hard_state(1, 0, 0));
-    world.perform_all();
+    world.write(vec![entry(4, 1, 1)], hard_state(1, 0, 0));
     for (below, bytes, last) in
         [(5, 0, 1), (5, 199, 1), (5, 200, 2), (5, 300, 3), (5, 301, 4), (3, 301, 2)]
     {
@@ -132,8 +127,7 @@ fn a_batch_in_a_file_without_header_counts_as_torn_only_if_a_later_batch_exists(
         for (_, op) in world.waiting.drain(..) {
             world.disk.perform(op).expect("this disk does not fail");
         }
-        let mut image = world.disk.image();
-        image.get_mut(&file_name(2)).expect("it is there")[..2 * BLOCK].fill(0);
+        let image = world.changed(&file_name(2), |bytes| bytes[..2 * BLOCK].fill(0));
         let log = world.restart_checked(image);
         assert_eq!(log.entries.len() as u64, first - 1);
         let is_cut = log.notes.iter().any(|note| matches!(note, RecoveryNote::Cut { .. }));

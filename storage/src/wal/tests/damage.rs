@@ -3,31 +3,28 @@
 //! The damage is flipped bits, zeroed sectors, and truncated files. The log has
 //! several segments, some of them used again, and replaced entries. Left out: crashes.
 
+use holdfast_core::entry::Entry;
 use holdfast_core::id::{ClusterId, Index, MemberId, Position};
 use holdfast_core::support::rng::Rng;
 
-use super::world::{World, entry, hard_state, identity};
+use super::world::{SMALL, World, entry, hard_state, identity};
 use crate::disk::{BLOCK, FileName, Image, MemoryDisk};
 use crate::wal::batch::{HEADER, Header};
 use crate::wal::segment::{Geometry, file_name, sequence_of};
 use crate::wal::{RecoveryNote, Wal, WalIdentity, fuzz_recover};
 
-const SMALL: u64 = 64 << 10;
-
 /// A much-used log: several segments, reused files, and replaced entries. Everything is durable.
 fn lived(sealed: bool) -> World {
     let mut world = World::new(SMALL, 2);
     for index in 1..=100 {
-        world.append(vec![entry(index, 1, 2_000)], hard_state(1, 1, index - 1));
-        world.perform_all();
+        world.write(vec![entry(index, 1, 2_000)], hard_state(1, 1, index - 1));
         if index == 60 {
             world.after = Position::new(50, 1);
             world.wal.purge(Index(50), &mut world.waiting);
         }
     }
     world.append(vec![entry(100, 2, 300), entry(101, 2, 9_000)], hard_state(2, 2, 99));
-    world.append(vec![entry(102, 2, 4_500)], hard_state(2, 2, 99));
-    world.perform_all();
+    world.write(vec![entry(102, 2, 4_500)], hard_state(2, 2, 99));
     if sealed {
         assert!(world.wal.seal(&mut world.waiting));
         world.perform_all();
@@ -36,16 +33,29 @@ fn lived(sealed: bool) -> World {
 }
 
 fn segments(world: &World) -> Image {
-    world.disk.image().into_iter().filter(|(file, _)| sequence_of(file).is_some()).collect()
+    world.only(|file| sequence_of(file).is_some())
+}
+
+/// The file and the offset of an entry's data.
+fn place_of(world: &World, entry: &Entry) -> (FileName, usize) {
+    let found = world.disk.image().into_iter().find_map(|(file, bytes)| {
+        Some((file, bytes.windows(64).position(|window| window == &entry.data[..64])?))
+    });
+    found.expect("the entry is on the disk")
+}
+
+/// The image of the disk, with a flipped bit in entry 70.
+fn with_damaged_entry(world: &World) -> Image {
+    let (file, at) = place_of(world, &entry(70, 1, 2_000));
+    world.changed(&file, |bytes| bytes[at] ^= 1)
 }
 
 /// Recovers a damaged image. The log must be complete, or must be refused with the name of the
 /// file. Returns whether it was complete.
 fn whole_or_refused(world: &World, image: Image, file: &FileName, what: &str) -> bool {
-    let disk = MemoryDisk::from_image(image);
     let (entries, hard_state) = world.state().expected(world.after.index.0);
-    match Wal::recover(&disk, identity(99), world.options, world.after) {
-        Ok((_, log)) => {
+    match world.recovered(image) {
+        Ok(log) => {
             assert_eq!(log.entries, entries, "{what}");
             assert_eq!(log.hard_state, hard_state, "{what}");
             true
@@ -71,8 +81,7 @@ fn a_flipped_bit_in_a_sealed_log_is_harmless_or_refused() {
     let (mut harmless, mut refused) = (0, 0);
     for round in 0..1_000 {
         let (file, at) = pick(&image, &mut rng);
-        let mut image = image.clone();
-        image.get_mut(&file).expect("it was picked")[at] ^= 1 << rng.below(8);
+        let image = world.changed(&file, |bytes| bytes[at] ^= 1 << rng.below(8));
         let what = format!("round {round}: a bit of byte {at} of {file}");
         match whole_or_refused(&world, image, &file, &what) {
             true => harmless += 1,
@@ -89,8 +98,7 @@ fn a_zeroed_sector_in_a_sealed_log_is_harmless_or_refused() {
     let (mut harmless, mut refused) = (0, 0);
     for (file, bytes) in &image {
         for at in (0..bytes.len()).step_by(512) {
-            let mut image = image.clone();
-            image.get_mut(file).expect("it is there")[at..at + 512].fill(0);
+            let image = world.changed(file, |bytes| bytes[at..at + 512].fill(0));
             match whole_or_refused(&world, image, file, &format!("the sector at {at} of {file}")) {
                 true => harmless += 1,
                 false => refused += 1,
@@ -103,16 +111,9 @@ fn a_zeroed_sector_in_a_sealed_log_is_harmless_or_refused() {
 #[test]
 fn the_fault_of_a_damaged_log_says_what_is_lost() {
     let world = lived(true);
-    let mut image = world.disk.image();
-    let target = entry(70, 1, 2_000);
-    let found = image.iter().find_map(|(file, bytes)| {
-        let at = bytes.windows(64).position(|window| window == &target.data[..64])?;
-        Some((file.clone(), at))
-    });
-    let (file, at) = found.expect("the entry is on the disk");
-    image.get_mut(&file).expect("it is there")[at + 100] ^= 4;
-    let disk = MemoryDisk::from_image(image);
-    let fault = Wal::recover(&disk, identity(99), world.options, world.after).err().expect("rot");
+    let (file, at) = place_of(&world, &entry(70, 1, 2_000));
+    let image = world.changed(&file, |bytes| bytes[at + 100] ^= 4);
+    let fault = world.recovered(image).expect_err("rot");
     assert_eq!(fault.place, format!("{file} at {}", at / 4096 * 4096));
     assert!(fault.cause.contains("entries 70 to 70 are lost"), "{fault}");
     assert!(fault.cause.contains("was durable and is damaged now"), "{fault}");
@@ -123,20 +124,13 @@ fn a_damaged_last_batch_is_cut_unless_it_is_known_to_have_been_durable() {
     // The damage is in a record, or in the header of its batch.
     for (sealed, before) in [(false, 0), (true, 0), (false, 96), (true, 96)] {
         let world = lived(sealed);
-        let mut image = world.disk.image();
-        let target = entry(102, 2, 4_500).data;
-        let found = image.iter_mut().find_map(|(_, bytes)| {
-            let at = bytes.windows(64).position(|window| window == &target[..64])?;
-            Some(&mut bytes[at - before])
-        });
-        *found.expect("the entry is on the disk") ^= 1;
-        let disk = MemoryDisk::from_image(image);
-        let recovered = Wal::recover(&disk, identity(99), world.options, world.after);
+        let (file, at) = place_of(&world, &entry(102, 2, 4_500));
+        let recovered = world.recovered(world.changed(&file, |bytes| bytes[at - before] ^= 1));
         if sealed {
-            let fault = recovered.err().expect("the seal proves it");
+            let fault = recovered.expect_err("the seal proves it");
             assert!(fault.cause.contains("entries 102 to 102 are lost"), "{fault}");
         } else {
-            let (_, log) = recovered.expect("it may have been torn");
+            let log = recovered.expect("it may have been torn");
             assert_eq!(log.entries.last().map(|entry| entry.at), Some(Position::new(101, 2)));
             let RecoveryNote::Cut { entries, .. } = &log.notes[0] else {
                 panic!("{:?}", log.notes)
@@ -154,8 +148,7 @@ fn a_shortened_file_is_harmless_or_refused() {
     let (mut harmless, mut refused) = (0, 0);
     for (file, bytes) in &image {
         for len in (0..bytes.len()).step_by(1_000) {
-            let mut image = image.clone();
-            image.get_mut(file).expect("it is there").truncate(len);
+            let image = world.changed(file, |bytes| bytes.truncate(len));
             match whole_or_refused(&world, image, file, &format!("{file} cut to {len}")) {
                 true => harmless += 1,
                 false => refused += 1,
@@ -199,14 +192,7 @@ fn a_checkpoint_of_another_history_is_refused() {
 #[test]
 fn entries_are_verified_when_read_back() {
     let mut world = lived(true);
-    let mut image = world.disk.image();
-    let target = entry(70, 1, 2_000).data;
-    let byte = image.values_mut().find_map(|bytes| {
-        let at = bytes.windows(64).position(|window| window == &target[..64])?;
-        Some(&mut bytes[at])
-    });
-    *byte.expect("the entry is on the disk") ^= 1;
-    world.disk = MemoryDisk::from_image(image);
+    world.disk = MemoryDisk::from_image(with_damaged_entry(&world));
     let read = |from, below| world.wal.entries(&world.disk, Index(from), Index(below), u64::MAX);
     assert_eq!(read(71, 103).expect("these are whole").len(), 32);
     let fault = read(69, 72).expect_err("one of these is not");
@@ -229,14 +215,8 @@ fn a_file_that_recovery_skips_gives_the_same_log_and_is_verified_when_read() {
             (50..103).filter_map(|i| Some(world.wal.terms.at(Index(i))?.0)).collect();
         assert_eq!(terms, [vec![1; 50], vec![2; 3]].concat(), "after {after}");
     }
-    let mut damaged = image;
-    let target = entry(70, 1, 2_000).data;
-    let byte = damaged.values_mut().find_map(|bytes| {
-        let at = bytes.windows(64).position(|window| window == &target[..64])?;
-        Some(&mut bytes[at])
-    });
-    *byte.expect("the entry is on the disk") ^= 1;
     let mut world = lived(true);
+    let damaged = with_damaged_entry(&world);
     world.after = Position::new(99, 1);
     world.restart(damaged.clone());
     let read = |from, below| world.wal.entries(&world.disk, Index(from), Index(below), u64::MAX);
@@ -290,10 +270,7 @@ fn the_loss_of_the_newest_segment_header_is_not_mistaken_for_the_end_of_the_log(
     let last = image.values_mut().max_by_key(|bytes| newest(bytes)).expect("there are segments");
     let geometry = Geometry::of(last.len() as u64).expect("a segment has one");
     last[..usize::try_from(geometry.data).expect("a small file")].fill(0);
-    let disk = MemoryDisk::from_image(image);
-    let fault = Wal::recover(&disk, identity(99), world.options, world.after)
-        .map(|(_, log)| log.entries.last().map(|entry| entry.at))
-        .expect_err("durable batches are lost");
+    let fault = world.recovered(image).expect_err("durable batches are lost");
     assert!(fault.cause.contains("is missing now"), "{fault}");
 }
 
@@ -309,23 +286,11 @@ fn a_client_cannot_forge_a_batch() {
     let mut retired = vec![7; bytes.len()];
     let data = usize::try_from(geometry.data).expect("a small file");
     retired[..data].fill(0);
-    let forged = Header {
-        offset: geometry.data,
-        number: 1 << 40,
-        watermark: 1 << 40,
-        ..Header::decode(&header_of(&image)).expect("a batch is there")
-    };
+    let mut blocks = image.values().flat_map(|bytes| bytes.chunks(BLOCK));
+    let real = blocks.find_map(Header::decode).expect("a batch is there");
+    let forged = Header { offset: geometry.data, number: 1 << 40, watermark: 1 << 40, ..real };
     retired[data..data + HEADER].copy_from_slice(&forged.encode());
     image.insert(file_name(sequence), retired);
-    let disk = MemoryDisk::from_image(image);
-    let (_, log) =
-        Wal::recover(&disk, identity(99), world.options, world.after).expect("all is there");
+    let log = world.recovered(image).expect("all is there");
     assert_eq!(log.entries.last().map(|entry| entry.at), Some(Position::new(102, 2)));
-}
-
-/// The block with the first batch header of a log.
-fn header_of(image: &Image) -> Vec<u8> {
-    let blocks = image.values().flat_map(|bytes| bytes.chunks(BLOCK));
-    let mut headers = blocks.filter(|block| Header::decode(block).is_some());
-    headers.next().expect("there are batches").to_vec()
 }

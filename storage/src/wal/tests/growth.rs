@@ -3,7 +3,7 @@
 use holdfast_core::id::Position;
 
 use super::world::{World, entry, hard_state};
-use crate::disk::{Disk, DiskSpace, MemoryDisk};
+use crate::disk::{Disk, MemoryDisk};
 
 const FIRST: u64 = 64 << 10;
 const LARGEST: u64 = 512 << 10;
@@ -17,8 +17,7 @@ fn world() -> World {
 /// Appends entries, with `periods` ticks of half a second after each.
 fn write(world: &mut World, entries: usize, periods: usize) {
     for _ in 0..entries {
-        world.append(vec![entry(world.state().last() + 1, 1, 100)], hard_state(1, 0, 0));
-        world.perform_all();
+        world.write(vec![entry(world.state().last() + 1, 1, 100)], hard_state(1, 0, 0));
         (0..periods).for_each(|_| world.wal.tick(&mut world.waiting));
         world.perform_all();
     }
@@ -26,8 +25,7 @@ fn write(world: &mut World, entries: usize, periods: usize) {
 
 fn checkpoint(world: &mut World) {
     world.after = Position::new(world.state().last(), 1);
-    world.wal.purge(world.after.index, &mut world.waiting);
-    world.perform_all();
+    world.purge(world.after.index.0);
 }
 
 /// The lengths of all segment files, used or preallocated, in the order of their creation.
@@ -64,8 +62,7 @@ fn fast_writes_replace_the_small_segments_and_a_restart_keeps_the_length() {
 fn small_segments_are_reused_if_no_longer_one_fits() {
     let mut world = world();
     write(&mut world, 1, 0);
-    let DiskSpace { free, total } = world.disk.space().expect("is known");
-    world.disk.set_capacity(total - free);
+    world.leave(0);
     for _ in 0..50 {
         write(&mut world, 4, 0);
         assert_eq!(world.wal.synced().next(), world.wal.next_seq(), "no append waits");

@@ -7,13 +7,11 @@ use holdfast_core::node::repair::UNKNOWN_END;
 use holdfast_core::store::Fault;
 use holdfast_core::support::rng::Rng;
 
-use super::world::{World, entry, hard_state, identity};
-use crate::disk::{BLOCK, DiskOp, Image, MemoryDisk};
+use super::world::{SMALL, World, entry, hard_state, identity};
+use crate::disk::{BLOCK, DiskOp, FileName, Image, MemoryDisk};
 use crate::wal::segment::file_name;
 use crate::wal::witness::Witness;
 use crate::wal::{RecoveredLog, RecoveryNote, Wal, salvage};
-
-const SMALL: u64 = 64 << 10;
 
 fn append(world: &mut World, index: u64) {
     world.append(vec![entry(index, 1, 2_000)], hard_state(1, 1, index - 1));
@@ -33,6 +31,18 @@ fn reopen(world: &World, image: Image) -> Result<RecoveredLog, Fault> {
     Wal::reopen(&disk, identity(99), world.options, world.after).map(|(_, log)| log)
 }
 
+/// Overwrites a file of a running log.
+fn damage(world: &mut World, file: &FileName, change: impl FnOnce(&mut Vec<u8>)) {
+    world.disk = MemoryDisk::from_image(world.changed(file, change));
+}
+
+/// What a running log finds when it checks its files.
+fn findings(world: &mut World) -> Vec<(Fault, bool)> {
+    let mut check = world.wal.file_check();
+    check.perform(&world.disk);
+    world.wal.files_checked(check, &mut world.waiting)
+}
+
 /// Each file is removed or zeroed after each disk operation.
 #[test]
 fn the_loss_of_any_one_file_never_silently_loses_an_acknowledged_entry() {
@@ -48,8 +58,7 @@ fn the_loss_of_any_one_file_never_silently_loses_an_acknowledged_entry() {
             world.perform(rng.below(world.waiting.len() as u64) as usize);
             let image = world.disk.image();
             for (file, is_zeroed) in image.keys().flat_map(|file| [(file, false), (file, true)]) {
-                let mut image = image.clone();
-                image.get_mut(file).expect("it is there").fill(0);
+                let mut image = world.changed(file, |bytes| bytes.fill(0));
                 image.retain(|name, _| is_zeroed || name != file);
                 let Ok(log) = reopen(&world, image) else {
                     refused += 1;
@@ -66,8 +75,7 @@ fn the_loss_of_any_one_file_never_silently_loses_an_acknowledged_entry() {
 #[test]
 fn the_fault_names_the_lost_file_and_says_what_to_do() {
     let world = with_entries(12);
-    let mut image = world.disk.image();
-    image.remove(&file_name(2));
+    let image = world.only(|file| *file != file_name(2));
     let fault = reopen(&world, image).expect_err("the newest file is gone");
     assert_eq!(fault.place, file_name(2).to_string());
     for part in ["the file was durable and is missing now", "Put the file back"] {
@@ -78,8 +86,7 @@ fn the_fault_names_the_lost_file_and_says_what_to_do() {
 #[test]
 fn the_loss_of_the_witness_together_with_the_newest_file_is_refused() {
     let world = with_entries(12);
-    let mut image = world.disk.image();
-    image.retain(|file, _| ![file_name(2), Witness::file()].contains(file));
+    let image = world.only(|file| ![file_name(2), Witness::file()].contains(file));
     let fault = reopen(&world, image).expect_err("the first file is full");
     assert!(fault.cause.contains("the file after wal/0000000000000001.seg"), "{fault}");
 }
@@ -92,8 +99,7 @@ fn lose_witness_and_newest_file(entry_bytes: usize) {
         while !world.waiting.is_empty() {
             world.perform(rng.below(world.waiting.len() as u64) as usize);
             let newest = file_name(world.wal.segments.back().expect("a log has one").sequence);
-            let mut image = world.disk.image();
-            image.retain(|file, _| *file != newest && *file != Witness::file());
+            let image = world.only(|file| *file != newest && *file != Witness::file());
             match reopen(&world, image) {
                 Ok(log) => assert!(log.last_seq >= world.wal.synced(), "entry {index} is lost"),
                 Err(_) => refused += 1,
@@ -142,10 +148,8 @@ fn a_lost_segment_is_noticed_if_the_previous_one_ends_near_a_full_descriptor_gro
             append(&mut world, index);
             world.perform_all();
         }
-        world.append(vec![entry(batches, 1, 800_000)], hard_state(1, 1, 0));
-        world.perform_all();
-        let mut image = world.disk.image();
-        image.retain(|file, _| ![file_name(2), Witness::file()].contains(file));
+        world.write(vec![entry(batches, 1, 800_000)], hard_state(1, 1, 0));
+        let image = world.only(|file| ![file_name(2), Witness::file()].contains(file));
         reopen(&world, image).expect_err("the last entry is lost");
     }
 }
@@ -165,8 +169,7 @@ fn a_zeroed_end_of_the_log_is_refused_once_the_witness_file_records_the_end() {
     // The data area begins at block 6, with the log's own first batch. The final empty batch is in
     // block 12.
     for block in 6..=12 {
-        let mut image = world.disk.image();
-        image.get_mut(&file_name(1)).expect("it is there")[block * BLOCK..].fill(0);
+        let image = world.changed(&file_name(1), |bytes| bytes[block * BLOCK..].fill(0));
         match reopen(&world, image) {
             Ok(log) => assert_eq!((block, log.entries.len()), (12, 5)),
             Err(fault) => assert!(block < 12 && fault.cause.contains("is missing now"), "{fault}"),
@@ -213,17 +216,10 @@ fn the_witness_file_records_the_newest_durable_batch_that_is_no_empty_seal() {
 
 #[test]
 fn a_running_log_names_the_damaged_copy_of_its_witness_and_writes_it_again() {
-    let findings = |world: &mut World| {
-        let mut check = world.wal.file_check();
-        check.perform(&world.disk);
-        world.wal.files_checked(check, &mut world.waiting)
-    };
     // Damage the first and the last byte of both parts in each copy of the witness.
     for (copy, byte) in [0, 63, 64, 95].into_iter().flat_map(|byte| [(0, byte), (BLOCK, byte)]) {
         let mut world = with_entries(3);
-        let mut image = world.disk.image();
-        image.get_mut(&Witness::file()).expect("it is there")[copy + byte] ^= 1;
-        world.disk = MemoryDisk::from_image(image);
+        damage(&mut world, &Witness::file(), |bytes| bytes[copy + byte] ^= 1);
         let fault = Fault::damage(format!("wal/end at offset {copy}"), "this copy is not valid");
         assert_eq!(findings(&mut world), [(fault, false)], "byte {byte}");
         world.perform_all();
@@ -235,12 +231,8 @@ fn a_running_log_names_the_damaged_copy_of_its_witness_and_writes_it_again() {
 fn a_running_log_stops_using_a_segment_whose_header_is_overwritten() {
     for (copies, is_lost) in [(1, false), (2, true)] {
         let mut world = with_entries(3);
-        let mut image = world.disk.image();
-        image.get_mut(&file_name(1)).expect("it is there")[..copies * BLOCK].fill(0x5a);
-        world.disk = MemoryDisk::from_image(image);
-        let mut check = world.wal.file_check();
-        check.perform(&world.disk);
-        let findings = world.wal.files_checked(check, &mut world.waiting);
+        damage(&mut world, &file_name(1), |bytes| bytes[..copies * BLOCK].fill(0x5a));
+        let findings = findings(&mut world);
         let had_entries: Vec<bool> = findings.iter().map(|(_, had_entries)| *had_entries).collect();
         assert_eq!(had_entries, Vec::from_iter(is_lost.then_some(true)));
 
@@ -256,12 +248,8 @@ fn a_running_log_stops_using_a_segment_whose_header_is_overwritten() {
 #[test]
 fn a_running_log_notices_that_an_older_segment_has_lost_its_header() {
     let mut world = with_entries(20);
-    let mut image = world.disk.image();
-    image.get_mut(&file_name(1)).expect("it is there")[..2 * BLOCK].fill(0x5a);
-    world.disk = MemoryDisk::from_image(image);
-    let mut check = world.wal.file_check();
-    check.perform(&world.disk);
-    let findings = world.wal.files_checked(check, &mut world.waiting);
+    damage(&mut world, &file_name(1), |bytes| bytes[..2 * BLOCK].fill(0x5a));
+    let findings = findings(&mut world);
     assert!(matches!(findings[..], [(_, true)]), "{findings:?}");
     assert!(world.wal.has_whole_end());
 }
@@ -270,10 +258,8 @@ fn a_running_log_notices_that_an_older_segment_has_lost_its_header() {
 fn the_witness_has_each_acknowledged_vote_when_the_segments_are_lost() {
     let mut world = with_entries(3);
     let voted = hard_state(7, 2, 2);
-    world.append(Vec::new(), voted);
-    world.perform_all();
-    let mut image = world.disk.image();
-    image.retain(|file, _| *file == Witness::file());
+    world.write(Vec::new(), voted);
+    let image = world.only(|file| *file == Witness::file());
     let left_of = |image| salvage(&MemoryDisk::from_image(image), identity(9), Position::default());
     let left = left_of(image.clone()).expect("is read").expect("has the vote");
     assert_eq!((left.hard_state.term, left.hard_state.vote), (voted.term, voted.vote));
@@ -289,9 +275,8 @@ fn the_witness_has_each_acknowledged_vote_when_the_segments_are_lost() {
 #[test]
 fn a_witness_file_of_the_previous_release_opens_and_has_no_vote() {
     let mut world = with_entries(3);
-    let mut image = world.disk.image();
-    let witness = image.get_mut(&Witness::file()).expect("it is there");
-    witness.chunks_mut(BLOCK).for_each(|copy| copy[64..].fill(0));
+    let shorten = |bytes: &mut Vec<u8>| bytes.chunks_mut(BLOCK).for_each(|copy| copy[64..].fill(0));
+    let image = world.changed(&Witness::file(), shorten);
     let mut alone = image.clone();
     alone.retain(|file, _| *file == Witness::file());
     let left = salvage(&MemoryDisk::from_image(alone), identity(9), Position::default());
@@ -319,16 +304,14 @@ fn a_log_without_a_witness_opens_with_a_note_and_gets_one() {
         }
         assert_eq!(world.restart_checked(image).notes, [RecoveryNote::Unwitnessed]);
         assert_eq!(world.restart_checked(world.disk.image()).notes, []);
-        let mut image = world.disk.image();
-        image.remove(&file_name(2));
+        let image = world.only(|file| *file != file_name(2));
         reopen(&world, image).expect_err("the newest file is gone");
     }
 }
 
 #[test]
 fn a_new_log_forgets_the_witness_of_an_earlier_one() {
-    let mut image = with_entries(12).disk.image();
-    image.retain(|file, _| *file == Witness::file());
+    let image = with_entries(12).only(|file| *file == Witness::file());
     let mut world = World::on(MemoryDisk::from_image(image), SMALL, 2);
     assert_eq!(world.restart_checked(world.disk.image()).last_seq, WalSeq(0));
 }
@@ -338,7 +321,6 @@ fn a_log_counts_as_used_only_after_an_entry_or_a_vote() {
     let mut world = World::new(SMALL, 2);
     world.restart_checked(world.disk.image());
     assert_eq!(Wal::was_used(&world.disk, identity(9)), Ok(false));
-    world.append(Vec::new(), hard_state(1, 1, 0));
-    world.perform_all();
+    world.write(Vec::new(), hard_state(1, 1, 0));
     assert_eq!(Wal::was_used(&world.disk, identity(9)), Ok(true));
 }

@@ -6,12 +6,10 @@
 use holdfast_core::entry::Entry;
 use holdfast_core::id::{Index, Position, WalSeq};
 
-use super::world::{World, entry, hard_state, identity};
-use crate::disk::{Disk, DiskOp, DiskSpace, MemoryDisk};
+use super::world::{SMALL, World, entry, hard_state, identity};
+use crate::disk::{Disk, DiskOp, MemoryDisk};
 use crate::wal::segment::file_name;
 use crate::wal::{LogInspection, Wal, WalEvent};
-
-const SMALL: u64 = 64 << 10;
 
 fn entries(index: u64) -> Vec<Entry> {
     vec![entry(index, 1, 100)]
@@ -21,8 +19,7 @@ fn entries(index: u64) -> Vec<Entry> {
 fn ready() -> World {
     let mut world = World::on(MemoryDisk::new().overwriting_elsewhere(), SMALL, 2);
     for index in 1..=2 {
-        world.append(entries(index), hard_state(1, 0, 0));
-        world.perform_all();
+        world.write(entries(index), hard_state(1, 0, 0));
     }
     assert!(has_reserve(&world) && !world.wal.is_full());
     world
@@ -32,28 +29,28 @@ fn has_reserve(world: &World) -> bool {
     world.disk.image().keys().any(|file| file.name() == "reserve")
 }
 
-fn leave(world: &World, bytes: u64) {
-    let DiskSpace { free, total } = world.disk.space().expect("is known");
-    world.disk.set_capacity(total - free + bytes);
+/// Leaves this much free space, and lets the log retry what the full disk has refused.
+fn retry_with(world: &mut World, bytes: u64) {
+    world.leave(bytes);
+    world.wal.retry(&mut world.waiting);
+    world.perform_all();
 }
 
 /// A log of three entries on a full disk. The third entry has used up the reserve.
 fn full_without_reserve() -> World {
     let mut world = ready();
-    leave(&world, 0);
-    world.append(entries(3), hard_state(1, 0, 0));
-    world.perform_all();
-    leave(&world, 0);
+    world.leave(0);
+    world.write(entries(3), hard_state(1, 0, 0));
+    world.leave(0);
     world
 }
 
 #[test]
 fn a_full_disk_deletes_the_reserve_and_the_refused_write_is_retried() {
     let mut world = ready();
-    leave(&world, 0);
+    world.leave(0);
     world.append(entries(3), hard_state(1, 0, 0));
-    world.append(entries(4), hard_state(1, 0, 0));
-    world.perform_all();
+    world.write(entries(4), hard_state(1, 0, 0));
     assert_eq!(world.wal.synced(), WalSeq(4), "the reserve has made room");
     assert!(!has_reserve(&world) && world.wal.is_full());
     assert!(matches!(world.wal.take_event(), Some(WalEvent::NoSpace { .. })));
@@ -69,10 +66,9 @@ fn no_later_batch_is_acknowledged_while_a_refused_write_waits() {
     world.append(entries(5), hard_state(1, 0, 0));
     world.perform(0);
     // Leave room for only the second write.
-    leave(&world, 4096);
+    world.leave(4096);
     world.perform_all();
-    world.append(entries(6), hard_state(1, 0, 0));
-    world.perform_all();
+    world.write(entries(6), hard_state(1, 0, 0));
     assert_eq!(world.wal.synced(), WalSeq(3), "entry 4 is missing, whatever lies behind it");
     let image = world.disk.image();
     let log = world.restart_checked(image);
@@ -88,14 +84,10 @@ fn the_log_reports_room_again_only_when_its_next_segment_and_reserve_exist() {
     assert_eq!(world.wal.synced(), WalSeq(3), "there is still no room");
     let read = world.wal.entries(&world.disk, Index(1), Index(9), u64::MAX).expect("reads go on");
     assert_eq!(read.len(), 3);
-    leave(&world, 8 << 10);
-    world.wal.retry(&mut world.waiting);
-    world.perform_all();
+    retry_with(&mut world, 8 << 10);
     assert_eq!(world.wal.synced(), WalSeq(4), "this much was enough for the batch");
     assert!(world.wal.is_full(), "and not for the reserve");
-    leave(&world, 1 << 20);
-    world.wal.retry(&mut world.waiting);
-    world.perform_all();
+    retry_with(&mut world, 1 << 20);
     assert!(has_reserve(&world) && !world.wal.is_full());
     let events: Vec<_> = std::iter::from_fn(|| world.wal.take_event()).collect();
     assert!(matches!(events[..], [WalEvent::NoSpace { .. }, WalEvent::SpaceAgain]), "{events:?}");
@@ -110,23 +102,18 @@ fn a_start_on_a_full_disk_cuts_before_it_appends() {
     let is_batch = |op: &DiskOp| matches!(op, DiskOp::Write { .. });
     let second = world.waiting.iter().rposition(|(_, op)| is_batch(op)).expect("two are in flight");
     world.perform(second);
-    let mut image = world.disk.image();
-    image.retain(|file, _| file.name() != "reserve");
-    leave(&world, 0);
+    let image = world.only(|file| file.name() != "reserve");
+    world.leave(0);
     world.disk.set_capacity(image.values().map(|bytes| bytes.len() as u64).sum());
     let log = world.restart_checked(image.clone());
     assert_eq!(log.entries.len(), 2);
     assert!(world.wal.is_full());
     assert_eq!(world.disk.image(), image, "nothing could be written");
-    world.append(entries(3), hard_state(2, 0, 0));
-    world.perform_all();
+    world.write(entries(3), hard_state(2, 0, 0));
     assert_eq!(world.wal.synced(), WalSeq(2), "nothing is appended before the cut");
-    let again =
-        Wal::recover(&MemoryDisk::from_image(image), identity(50), world.options, world.after);
-    assert_eq!(again.expect("recovers").1.entries.len(), 2, "another start does the same");
-    leave(&world, 1 << 20);
-    world.wal.retry(&mut world.waiting);
-    world.perform_all();
+    let again = world.recovered(image);
+    assert_eq!(again.expect("recovers").entries.len(), 2, "another start does the same");
+    retry_with(&mut world, 1 << 20);
     assert_eq!(world.wal.synced(), WalSeq(3));
     let log = world.restart_checked(world.disk.image());
     assert_eq!((log.entries.len(), log.notes), (3, vec![]), "what was cut has not come back");
@@ -135,12 +122,11 @@ fn a_start_on_a_full_disk_cuts_before_it_appends() {
 #[test]
 fn a_start_on_a_full_disk_uses_the_reserve() {
     let mut world = ready();
-    leave(&world, 0);
+    world.leave(0);
     let log = world.restart_checked(world.disk.image());
     assert_eq!(log.entries.len(), 2);
     assert!(!has_reserve(&world) && world.wal.is_full());
-    world.append(entries(3), hard_state(2, 1, 0));
-    world.perform_all();
+    world.write(entries(3), hard_state(2, 1, 0));
     assert_eq!(world.wal.synced(), WalSeq(3), "a member can be elected and delete");
 }
 
@@ -149,19 +135,16 @@ fn a_start_on_a_full_disk_uses_the_reserve() {
 fn a_purge_on_a_full_disk_frees_space() {
     let mut world = ready();
     for index in 3..=40 {
-        world.append(vec![entry(index, 1, 3_000)], hard_state(1, 0, index - 1));
-        world.perform_all();
+        world.write(vec![entry(index, 1, 3_000)], hard_state(1, 0, index - 1));
     }
-    leave(&world, 0);
+    world.leave(0);
     world.after = entry(39, 1, 0).at;
     let before = world.wal.size_bytes();
-    world.wal.purge(Index(39), &mut world.waiting);
-    world.perform_all();
+    world.purge(39);
     assert!(world.wal.size_bytes() < before);
     let free = world.disk.space().expect("is known").free;
     assert!(free >= SMALL, "{free} bytes are free again");
-    world.append(entries(41), hard_state(1, 0, 0));
-    world.perform_all();
+    world.write(entries(41), hard_state(1, 0, 0));
     assert_eq!(world.wal.synced(), WalSeq(41));
 }
 
@@ -169,8 +152,7 @@ fn a_purge_on_a_full_disk_frees_space() {
 fn long() -> World {
     let mut world = World::new(SMALL, 2);
     for index in 1..=40 {
-        world.append(vec![entry(index, 1, 6000)], hard_state(1, 0, 0));
-        world.perform_all();
+        world.write(vec![entry(index, 1, 6000)], hard_state(1, 0, 0));
     }
     world
 }
@@ -181,8 +163,7 @@ fn a_purge_frees_the_bytes_that_were_predicted() {
         let mut world = long();
         let free = |world: &World| world.disk.space().expect("is known").free;
         let (before, predicted) = (free(&world), world.wal.freed_by_purge(upto));
-        world.wal.purge(upto, &mut world.waiting);
-        world.perform_all();
+        world.purge(upto.0);
         assert_eq!(free(&world) - before, predicted, "up to {upto}");
         assert!(predicted > 0 || upto < Index(40));
     }
@@ -224,7 +205,7 @@ fn with_refused_directory() -> (World, u64) {
         while let Some((_, op)) = world.waiting.first() {
             let refuses = world.wal.is_describing() && op.file() == Some(&old);
             refused |= refuses;
-            leave(&world, if refuses { 0 } else { 1 << 20 });
+            world.leave(if refuses { 0 } else { 1 << 20 });
             world.perform(0);
         }
     }
@@ -239,12 +220,9 @@ fn a_new_segment_waits_for_a_refused_directory_of_the_previous_one() {
     assert_eq!(world.wal.synced(), WalSeq(index - 1));
     world.wal.purge(Index(index - 1), &mut world.waiting);
     assert_eq!(world.wal.segments.len(), 2, "the write must not reach a reused file");
-    leave(&world, 1 << 20);
-    world.wal.retry(&mut world.waiting);
-    world.perform_all();
+    retry_with(&mut world, 1 << 20);
     assert_eq!(world.wal.synced(), WalSeq(index));
-    let mut image = world.disk.image();
-    image.retain(|file, _| *file == old);
+    let image = world.only(|file| *file == old);
     let disk = MemoryDisk::from_image(image);
     assert!(Wal::reopen(&disk, identity(50), world.options, world.after).is_err());
 }
@@ -252,15 +230,12 @@ fn a_new_segment_waits_for_a_refused_directory_of_the_previous_one() {
 #[test]
 fn a_purge_may_remove_a_file_that_a_start_on_a_full_disk_could_not_clean() {
     let (mut world, index) = with_refused_directory();
-    let mut image = world.disk.image();
-    image.retain(|file, _| !file.name().starts_with("reserve"));
+    let image = world.only(|file| !file.name().starts_with("reserve"));
     world.disk.set_capacity(image.values().map(|bytes| bytes.len() as u64).sum());
     world.restart_checked(image);
     assert!(world.wal.cleaning > 0);
-    world.wal.purge(Index(index - 1), &mut world.waiting);
-    world.perform_all();
+    world.purge(index - 1);
     world.wal.retry(&mut world.waiting);
-    world.append(entries(index + 1), hard_state(1, 0, 0));
-    world.perform_all();
+    world.write(entries(index + 1), hard_state(1, 0, 0));
     assert_eq!(world.wal.synced(), WalSeq(index + 1));
 }

@@ -8,14 +8,12 @@ use holdfast_core::entry::{Append, Entry};
 use holdfast_core::id::{Index, Position, WalSeq};
 use holdfast_core::support::rng::Rng;
 
-use super::world::{World, entry, hard_state, identity, snapshot};
+use super::world::{SMALL, World, entry, hard_state, identity, snapshot};
 use crate::disk::{BLOCK, Disk, DiskOp, MemoryDisk, Token};
 use crate::wal::batch::{HEADER, Header};
 use crate::wal::segment::Geometry;
 use crate::wal::witness::Witness;
 use crate::wal::{RecoveryNote, Wal, WalEvent, WalOptions};
-
-const SMALL: u64 = 64 << 10;
 
 fn entries(range: std::ops::RangeInclusive<u64>, term: u64) -> Vec<Entry> {
     range.map(|index| entry(index, term, 100)).collect()
@@ -23,6 +21,13 @@ fn entries(range: std::ops::RangeInclusive<u64>, term: u64) -> Vec<Entry> {
 
 fn is_write(waiting: &(Token, DiskOp)) -> bool {
     matches!(waiting.1, DiskOp::Write { .. })
+}
+
+/// A log whose first append, with these entries of term 1, is durable.
+fn begun(range: std::ops::RangeInclusive<u64>, commit: u64) -> World {
+    let mut world = World::new(SMALL, 2);
+    world.write(entries(range, 1), hard_state(1, 0, commit));
+    world
 }
 
 /// The positions of the waiting batches, in the order in which they were issued.
@@ -100,8 +105,7 @@ fn a_block_of_the_directory_is_written_when_it_is_full_or_the_segment_is() {
 fn a_new_leader_replaces_the_end_of_the_log() {
     let mut world = World::new(SMALL, 2);
     world.append(entries(1..=9, 2), hard_state(2, 1, 3));
-    world.append(entries(7..=7, 3), hard_state(3, 2, 3));
-    world.perform_all();
+    world.write(entries(7..=7, 3), hard_state(3, 2, 3));
     let log = world.restart_checked(world.disk.image());
     let terms: Vec<_> =
         log.entries.iter().map(|entry| (entry.at.index.0, entry.at.term.0)).collect();
@@ -116,8 +120,7 @@ fn a_batch_larger_than_a_segment_gets_a_file_of_its_own() {
     let mut world = World::new(SMALL, 2);
     world.append(entries(1..=1, 1), hard_state(1, 0, 0));
     world.append(vec![entry(2, 1, 10 << 20)], hard_state(1, 0, 0));
-    world.append(entries(3..=3, 1), hard_state(1, 0, 2));
-    world.perform_all();
+    world.write(entries(3..=3, 1), hard_state(1, 0, 2));
     assert_eq!(world.wal.synced(), WalSeq(3));
     let read = world.wal.entries(&world.disk, Index(2), Index(3), 0).expect("reads");
     assert_eq!(read[0].data.len(), 10 << 20);
@@ -128,8 +131,7 @@ fn a_batch_larger_than_a_segment_gets_a_file_of_its_own() {
     }
     world.perform_all();
     world.after = Position::new(30, 1);
-    world.wal.purge(Index(30), &mut world.waiting);
-    world.perform_all();
+    world.purge(30);
     let files = world.disk.list("wal").expect("lists");
     assert!(files.iter().all(|(_, len)| *len <= SMALL), "the large file is gone: {files:?}");
     world.restart_checked(world.disk.image());
@@ -140,8 +142,7 @@ fn a_scrub_reads_whole_batches_until_they_reach_the_allowed_bytes() {
     let mut world = World::new(SMALL, 2);
     // The batch with entry N takes N blocks, including its header.
     for index in 1..=3 {
-        world.append(vec![entry(index, 1, (index as usize - 1) * BLOCK)], hard_state(1, 0, 0));
-        world.perform_all();
+        world.write(vec![entry(index, 1, (index as usize - 1) * BLOCK)], hard_state(1, 0, 0));
     }
     let cases = [(1, 1, 1), (4096, 1, 1), (4097, 2, 3), (12_288, 2, 3), (u64::MAX, 3, 6)];
     for (allowed, last, blocks) in cases {
@@ -157,12 +158,10 @@ fn a_scrub_reads_whole_batches_until_they_reach_the_allowed_bytes() {
 fn purged_segments_are_used_again() {
     let mut world = World::new(SMALL, 2);
     for index in 1..=400 {
-        world.append(vec![entry(index, 1, 3_000)], hard_state(1, 0, index - 1));
-        world.perform_all();
+        world.write(vec![entry(index, 1, 3_000)], hard_state(1, 0, index - 1));
         if index % 10 == 0 {
             world.after = Position::new(index - 1, 1);
-            world.wal.purge(Index(index - 1), &mut world.waiting);
-            world.perform_all();
+            world.purge(index - 1);
         }
     }
     let files = world.disk.list("wal").expect("lists");
@@ -176,14 +175,11 @@ fn purged_segments_are_used_again() {
 
 #[test]
 fn a_full_disk_stops_the_next_segment_and_not_the_log() {
-    let mut world = World::new(SMALL, 2);
-    world.append(entries(1..=1, 1), hard_state(1, 0, 0));
-    world.perform_all();
+    let mut world = begun(1..=1, 0);
     let used: u64 = world.disk.list("wal").expect("lists").iter().map(|(_, len)| len).sum();
     world.disk.set_capacity(used + 1_000);
     for index in 2..=40 {
-        world.append(vec![entry(index, 1, 3_000)], hard_state(1, 0, 0));
-        world.perform_all();
+        world.write(vec![entry(index, 1, 3_000)], hard_state(1, 0, 0));
     }
     assert!(matches!(world.wal.take_event(), Some(WalEvent::NoSpace { .. })));
     assert_eq!(world.wal.take_event(), None, "it is said once");
@@ -197,8 +193,7 @@ fn a_full_disk_stops_the_next_segment_and_not_the_log() {
     let image = world.disk.image();
     for _ in 0..3 {
         let upto = world.wal.synced();
-        world.wal.purge(Index(upto.0), &mut world.waiting);
-        world.perform_all();
+        world.purge(upto.0);
         assert!(world.wal.synced() > upto || upto == WalSeq(40), "a purge makes room");
     }
     assert_eq!(world.wal.synced(), WalSeq(40), "nothing that waited was lost");
@@ -245,8 +240,7 @@ fn an_empty_seal_batch_is_written_once_and_only_after_new_entries_or_votes() {
     assert!(world.wal.seal(&mut world.waiting));
     world.perform_all();
     assert!(!world.wal.seal(&mut world.waiting), "it is sealed");
-    world.append(vec![], hard_state(2, 1, 0));
-    world.perform_all();
+    world.write(vec![], hard_state(2, 1, 0));
     assert!(world.wal.seal(&mut world.waiting), "a vote is something");
     world.perform_all();
     world.restart_checked(world.disk.image());
@@ -254,9 +248,7 @@ fn an_empty_seal_batch_is_written_once_and_only_after_new_entries_or_votes() {
 
 #[test]
 fn a_torn_tail_is_cut_with_a_note_and_does_not_come_back() {
-    let mut world = World::new(SMALL, 2);
-    world.append(entries(1..=3, 1), hard_state(1, 0, 0));
-    world.perform_all();
+    let mut world = begun(1..=3, 0);
     world.append(entries(4..=5, 1), hard_state(1, 0, 0));
     world.append(entries(6..=7, 1), hard_state(1, 0, 0));
     let [_, second] = batches(&world)[..] else { panic!("two are in flight") };
@@ -272,9 +264,7 @@ fn a_torn_tail_is_cut_with_a_note_and_does_not_come_back() {
 
 #[test]
 fn a_restart_after_a_snapshot_is_undone_unless_the_checkpoint_has_the_snapshot() {
-    let mut world = World::new(SMALL, 2);
-    world.append(entries(1..=8, 1), hard_state(1, 0, 5));
-    world.perform_all();
+    let mut world = begun(1..=8, 5);
     let at = Position::new(100, 4);
     world.wal.restart(snapshot(at), hard_state(4, 0, 100), &mut world.waiting);
     assert_eq!(world.wal.take_restarted(), None);
@@ -314,9 +304,7 @@ fn a_restart_after_a_snapshot_is_undone_unless_the_checkpoint_has_the_snapshot()
 
 #[test]
 fn a_snapshot_waits_until_the_witness_file_records_its_restart_and_no_batch_follows() {
-    let mut world = World::new(SMALL, 2);
-    world.append(entries(1..=8, 1), hard_state(1, 0, 5));
-    world.perform_all();
+    let mut world = begun(1..=8, 5);
     // The term does not change, so the batch becomes durable without a write of the witness file
     // (`wal/end`).
     let (at, batch) = (Position::new(100, 1), world.wal.durable() + 1);

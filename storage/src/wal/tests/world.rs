@@ -13,19 +13,18 @@ use holdfast_core::message::SnapshotMeta;
 use holdfast_core::store::Fault;
 use holdfast_core::support::rng::Rng;
 
-use crate::disk::{Buffer, Disk, DiskOp, Image, MemoryDisk, Token};
+use crate::disk::{Buffer, Disk, DiskOp, DiskSpace, FileName, Image, MemoryDisk, Token};
 use crate::wal::{RecoveredLog, Wal, WalIdentity, WalOptions};
+
+/// The size of the segments in most tests.
+pub(super) const SMALL: u64 = 64 << 10;
 
 /// The unit that a disk writes as a whole, in bytes.
 const SECTOR: usize = 512;
 
 pub(super) fn identity(incarnation: u64) -> WalIdentity {
-    WalIdentity {
-        cluster: ClusterId(0xc1),
-        member: MemberId(0x1),
-        incarnation: Incarnation(incarnation),
-        boot: 7,
-    }
+    let (cluster, member) = (ClusterId(0xc1), MemberId(0x1));
+    WalIdentity { cluster, member, incarnation: Incarnation(incarnation), boot: 7 }
 }
 
 pub(super) fn entry(index: u64, term: u64, len: usize) -> Entry {
@@ -119,6 +118,42 @@ impl World {
         self.states.push(state);
         self.wal.append(append, &mut self.waiting);
         assert_eq!(self.states.len() as u64, self.wal.next_seq().0);
+    }
+
+    /// Appends, and performs all operations that follow.
+    pub(super) fn write(&mut self, entries: Vec<Entry>, hard_state: HardState) {
+        self.append(entries, hard_state);
+        self.perform_all();
+    }
+
+    /// Purges the log, and performs all operations that follow.
+    pub(super) fn purge(&mut self, upto: u64) {
+        self.wal.purge(Index(upto), &mut self.waiting);
+        self.perform_all();
+    }
+
+    /// Limits the free space of the disk.
+    pub(super) fn leave(&self, bytes: u64) {
+        let DiskSpace { free, total } = self.disk.space().expect("is known");
+        self.disk.set_capacity(total - free + bytes);
+    }
+
+    /// The image of the disk, with a change in one file.
+    pub(super) fn changed(&self, file: &FileName, change: impl FnOnce(&mut Vec<u8>)) -> Image {
+        let mut image = self.disk.image();
+        change(image.get_mut(file).expect("it is there"));
+        image
+    }
+
+    /// The image of the disk, with only the files for which `stays` holds.
+    pub(super) fn only(&self, stays: impl Fn(&FileName) -> bool) -> Image {
+        self.disk.image().into_iter().filter(|(file, _)| stays(file)).collect()
+    }
+
+    /// Recovers another log from an image, with the options and the checkpoint of this one.
+    pub(super) fn recovered(&self, image: Image) -> Result<RecoveredLog, Fault> {
+        let disk = MemoryDisk::from_image(image);
+        Wal::recover(&disk, identity(99), self.options, self.after).map(|(_, log)| log)
     }
 
     pub(super) fn perform(&mut self, at: usize) {

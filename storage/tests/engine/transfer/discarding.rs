@@ -7,9 +7,7 @@ use super::*;
 /// A receiver with a state of several files, and a sender whose later state shares some of them.
 fn outdated(rng: &mut Rng) -> Pair {
     let mut pair = Pair::new(rng);
-    pair.ship(5);
-    pair.run_until_staged(rng);
-    pair.install();
+    pair.transfer(rng);
     pair.rigs[0].absorb(rng);
     pair.rigs[0].checkpoint();
     pair.link.clear();
@@ -45,9 +43,7 @@ fn a_discarded_state_leaves_no_file_in_the_way_of_a_snapshot() {
         assert!(engine.lacks_state());
         assert_eq!(engine.damage().places == 0, is_remembered);
         remembered += usize::from(is_remembered);
-        pair.ship(5);
-        pair.run_until_staged(rng);
-        pair.install();
+        pair.transfer(rng);
         assert!(!pair.rigs[1].engine.lacks_state());
         assert!(!format!("{:?}", pair.rigs[1].disk.names()).contains("discarded"));
         pair.rigs[1].reopen(seed);
@@ -68,8 +64,7 @@ fn a_start_also_removes_the_files_that_the_discarded_state_does_not_name() {
     assert!(receiver.discard_state());
     assert_eq!(receiver.complete_one(), []);
     pair.restart_receiver(false, rng);
-    let names = pair.rigs[1].disk.names();
-    assert_eq!(names.len(), 3, "the superblock, the manifest and the marker: {names:?}");
+    pair.rigs[1].assert_only_small_files();
 }
 
 #[test]
@@ -87,13 +82,10 @@ fn a_snapshot_that_has_the_index_of_the_discarded_state_does_not_bring_that_stat
         let receiver = &mut pair.rigs[1];
         assert!(receiver.discard_state());
         assert_eq!(receiver.perform_all(), []);
-        pair.ship(5);
-        pair.run_until_staged(rng);
+        pair.stage(rng);
         pair.restart_receiver(true, rng);
         assert!(pair.rigs[1].engine.has_discarded_state(), "{seed}");
-        pair.ship(5);
-        pair.run_until_staged(rng);
-        pair.install();
+        pair.transfer(rng);
     }
     assert!(tried > 0);
 }
@@ -126,8 +118,7 @@ fn a_transfer_that_has_skipped_discarded_files_begins_again() {
 fn the_state_is_not_discarded_while_a_staged_snapshot_may_share_its_files() {
     let rng = &mut Rng::new(1);
     let mut pair = outdated(rng);
-    pair.ship(5);
-    pair.run_until_staged(rng);
+    pair.stage(rng);
     assert!(!pair.rigs[1].discard_state());
     pair.install();
 }
@@ -136,12 +127,7 @@ fn the_state_is_not_discarded_while_a_staged_snapshot_may_share_its_files() {
 fn a_superblock_that_waits_for_room_does_not_prevent_discarding_the_state() {
     let rng = &mut Rng::new(1);
     let mut rig = Rig::lived(20, 20, rng);
-    rig.publish();
-    assert!(rig.begin_checkpoint());
-    while rig.ops.front().is_some_and(|(_, op)| op.file().is_none_or(|f| f.name() != "superblock"))
-    {
-        assert_eq!(rig.complete_one(), []);
-    }
+    rig.checkpoint_up_to_superblock();
     rig.disk.set_full(true);
     assert_eq!(rig.perform_all(), []);
     assert!(rig.engine.waits_for_room());
@@ -150,6 +136,5 @@ fn a_superblock_that_waits_for_room_does_not_prevent_discarding_the_state() {
     rig.disk.set_full(false);
     assert!(matches!(rig.perform_all()[..], [EngineEvent::CheckpointFailed { .. }]));
     assert!(rig.engine.lacks_state() && !rig.engine.waits_for_room());
-    let names = rig.disk.names();
-    assert_eq!(names.len(), 3, "the superblock, the manifest and the marker: {names:?}");
+    rig.assert_only_small_files();
 }

@@ -16,6 +16,12 @@ fn sending(rng: &mut Rng) -> Pair {
     pair
 }
 
+fn complete_all(pair: &mut Pair) {
+    while let Some(which) = pair.rigs.iter().position(|rig| !rig.ops.is_empty()) {
+        pair.complete(which);
+    }
+}
+
 /// Completes the transfer over a link with a fixed round-trip time and unlimited bandwidth. Returns
 /// the most chunks that were in flight.
 fn widest_window(pair: &mut Pair, round_trips_per_period: u32, rng: &mut Rng) -> u64 {
@@ -29,9 +35,7 @@ fn widest_window(pair: &mut Pair, round_trips_per_period: u32, rng: &mut Rng) ->
             (0..copies).for_each(|_| pair.deliver(to, message.clone()));
         }
         widest = widest.max(pair.chunks - before);
-        while let Some(which) = pair.rigs.iter().position(|rig| !rig.ops.is_empty()) {
-            pair.complete(which);
-        }
+        complete_all(pair);
         if step % (2 * round_trips_per_period) == 0 {
             let events = pair.rigs[0].tick(&mut pair.link);
             pair.note(events);
@@ -87,9 +91,7 @@ fn a_slow_link_carries_each_chunk_once_unless_it_loses_one() {
             for queue in &mut queues {
                 while let Some((_, to, message)) = queue.pop_front_if(|(at, ..)| *at <= period) {
                     pair.deliver(to, message);
-                    while let Some(which) = pair.rigs.iter().position(|rig| !rig.ops.is_empty()) {
-                        pair.complete(which);
-                    }
+                    complete_all(&mut pair);
                 }
             }
             let events = pair.rigs[0].tick(&mut pair.link);

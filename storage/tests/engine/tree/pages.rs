@@ -111,9 +111,13 @@ proptest! {
 }
 
 fn two_levels() -> (Pages, PageRef) {
+    with_values_from(0)
+}
+
+fn with_values_from(first: u32) -> (Pages, PageRef) {
     let mut tree = Tree::new();
     for n in 0..900u32 {
-        tree.insert(format!("key-{n:05}").as_bytes(), &n.to_le_bytes(), true);
+        tree.insert(format!("key-{n:05}").as_bytes(), &(first + n).to_le_bytes(), true);
     }
     write(&mut tree)
 }
@@ -178,11 +182,7 @@ fn a_wrong_live_count_is_a_fault() {
 #[test]
 fn an_intact_page_of_an_older_checkpoint_is_a_fault() {
     let (pages, root) = two_levels();
-    let mut tree = Tree::new();
-    for n in 0..900u32 {
-        tree.insert(format!("key-{n:05}").as_bytes(), &(n + 1).to_le_bytes(), true);
-    }
-    let (older, _) = write(&mut tree);
+    let (older, _) = with_values_from(1);
     let mut mixed = pages;
     mixed[0] = older[0];
     assert!(cause(&mixed, root).starts_with("refers to page 0 with checksum"));

@@ -11,6 +11,12 @@ fn key(n: u64) -> Vec<u8> {
     format!("/registry/leases/ns-{:03}/name-{n:08}", n % 100).into_bytes()
 }
 
+fn filled(keys: u64, value: &[u8]) -> Tree {
+    let mut tree = Tree::new();
+    (0..keys).for_each(|n| tree.insert(&key(n), value, true));
+    tree
+}
+
 /// Asserts that each row of a root names the round of its publication, and that the count is exact.
 fn assert_of_round(root: &Root, round: u64, keys: u64) {
     let mut rows = 0;
@@ -64,10 +70,7 @@ fn readers_keep_their_published_version_while_the_writer_continues() {
 
 #[test]
 fn a_root_outlives_its_tree() {
-    let mut tree = Tree::new();
-    for n in 0..1000 {
-        tree.insert(&key(n), b"x", true);
-    }
+    let mut tree = filled(1000, b"x");
     let root = tree.publish();
     drop(tree);
     assert_eq!(root.count_live(b"", None), 1000);
@@ -75,10 +78,7 @@ fn a_root_outlives_its_tree() {
 
 #[test]
 fn pages_change_in_place_while_no_root_is_held() {
-    let mut tree = Tree::new();
-    for n in 0..5000 {
-        tree.insert(&key(n), b"12345678", true);
-    }
+    let mut tree = filled(5000, b"12345678");
     drop(tree.publish());
     let bytes = tree.stats().bytes;
     for n in 0..5000 {
@@ -91,10 +91,7 @@ fn pages_change_in_place_while_no_root_is_held() {
 /// An old root keeps its own pages, and not those of the versions after it.
 #[test]
 fn an_old_root_keeps_only_the_pages_of_its_own_version() {
-    let mut tree = Tree::new();
-    for n in 0..2000 {
-        tree.insert(&key(n), b"12345678", true);
-    }
+    let mut tree = filled(2000, b"12345678");
     let old = tree.publish();
     let mut newest = tree.publish();
     for round in 0..50u64 {
@@ -156,10 +153,7 @@ fn long_keys_that_differ_only_in_the_last_byte_are_kept_apart() {
 #[test]
 fn a_change_after_publishing_copies_one_path() {
     for (keys, levels) in [(20, 1), (1000, 2), (100_000, 3)] {
-        let mut tree = Tree::new();
-        for n in 0..keys {
-            tree.insert(&key(n), b"12345678", true);
-        }
+        let mut tree = filled(keys, b"12345678");
         let before = tree.stats();
         let root = tree.publish();
         assert_eq!(tree.stats(), before);

@@ -44,8 +44,7 @@ fn a_burst_is_written_without_pauses() {
 fn entries_before_the_checkpoint_are_read_from_the_log_after_a_restart() {
     let (mut place, mut leader) = begun();
     for second in 0..300 {
-        place.seconds += 1;
-        place.append(1 + second / 100);
+        place.append_after(1, 1 + second / 100);
         leader.turn(&mut place, true, &mut away);
     }
     let mut leader = leader.restarted(301, &place);
@@ -83,12 +82,10 @@ fn a_listing_from_before_the_election_begins_no_timeline() {
     let (mut place, _) = begun();
     let mut member = Member::new(0, &place);
     member.apply(&place);
-    let (now, time, applied) = (place.now(), place.time(), place.log[0].at);
-    let (durable, revision, births) = (applied.index, Revision(1), Vec::new());
-    let seen = Seen { now, time, is_current: false, durable, applied, revision, births };
+    let seen = Seen { is_current: false, ..place.seen(Vec::new()) };
     let order = member.archiver.next(&seen).expect("it looks at the archive");
-    member.archiver.leads(true, applied.index);
-    member.archiver.done(now, place.carry_out(order, false, false));
+    member.archiver.leads(true, seen.durable);
+    member.archiver.done(seen.now, place.carry_out(order, false, false));
     run(&mut place, &mut member, true);
     assert_eq!(member.archiver.timeline(), Some(Timeline::FIRST));
 }
@@ -97,8 +94,7 @@ fn a_listing_from_before_the_election_begins_no_timeline() {
 fn a_gap_before_a_snapshot_is_reported_once() {
     let (mut place, _) = begun();
     (0..30).for_each(|_| place.append(1));
-    let end = Moment { at: place.log[30].at, revision: Revision(31), time: place.time() };
-    place.put(Name { timeline: Timeline::FIRST, content: Content::Base(end) }, 300, None);
+    place.put_base(place.moment(31));
     let mut leader = Member { purged: 30, ..Member::new(31, &place) };
     idle(&mut place, &mut leader, 150);
     assert!(matches!(leader.archiver.take_gap(), Some(Gap::After(end)) if end.at.index.0 == 1));
@@ -131,8 +127,7 @@ fn an_emptied_or_replaced_archive_begins_again() {
         run(&mut place, &mut leader, true);
         (place.objects, place.owners) = Default::default();
         if is_replaced {
-            let end = Moment { at: Position::new(3, 1), ..Moment::default() };
-            place.put(Name { timeline: Timeline::FIRST, content: Content::Base(end) }, 300, None);
+            place.put_base(Moment { at: Position::new(3, 1), ..Moment::default() });
             place.owners.push(Owner { timeline: Timeline::FIRST, birth: 99 });
         }
         for _ in 0..PACE.look.as_secs() + 4 {
@@ -288,8 +283,7 @@ fn the_snapshot_of_another_member_does_not_hide_that_the_archive_was_emptied() {
     let (mut place, mut leader) = begun();
     run(&mut place, &mut leader, true);
     place.objects.clear();
-    let end = Moment { at: place.log[1].at, revision: Revision(2), time: place.time() };
-    place.put(Name { timeline: Timeline::FIRST, content: Content::Base(end) }, 300, None);
+    place.put_base(place.moment(2));
     place.append(2);
     // The next log object is written before the next check of the archive's end.
     leader.archiver.next_look = place.now() + PACE.look;
@@ -310,8 +304,7 @@ fn a_follower_that_cannot_date_its_state_continues_the_snapshot_of_another_membe
         place.restore()
     };
     assert_eq!(pass(&mut place, 40), None);
-    let end = Moment { at: place.log[4].at, revision: Revision(5), time: Time(0) };
-    place.put(Name { timeline: Timeline::FIRST, content: Content::Base(end) }, 300, None);
+    place.put_base(Moment { time: Time(0), ..place.moment(5) });
     assert_eq!(pass(&mut place, 15), Some(10));
 }
 

@@ -6,8 +6,7 @@ use crate::log_object::Link;
 
 /// Appends an entry that the leader has dated.
 fn write(place: &mut Place) {
-    place.seconds += 3;
-    place.append(2);
+    place.append_after(3, 2);
     let data = codec::with_time(&codec::encode_entry(&[]), place.time().0);
     place.log.last_mut().expect("it was appended").data = data;
 }
@@ -29,6 +28,12 @@ fn begun(ends_empty: bool) -> (Place, Member) {
         member.turn(&mut place, true, &mut well);
     }
     (place, member)
+}
+
+/// Whether each log object names the last entry with commands before it.
+fn is_linked(place: &Place) -> bool {
+    let mut log_objects = place.objects.values().filter_map(|(_, log_object)| log_object.as_ref());
+    log_objects.all(|log_object| matches!(log_object.link, Link::To(_)))
 }
 
 fn append_empty(place: &mut Place) {
@@ -53,9 +58,7 @@ fn a_member_continues_a_timeline_only_if_its_log_has_the_same_last_entry() {
             assert_eq!(member.archiver.take_fork(), fork, "from the checkpoint {checkpoint}");
             assert_eq!(place.restore(), Some(place.log.len() as u64));
             assert!(kept == 10 || old.iter().all(|(name, one)| place.objects[name] == *one));
-            let mut log_objects =
-                place.objects.values().filter_map(|(_, log_object)| log_object.as_ref());
-            assert!(log_objects.all(|log_object| matches!(log_object.link, Link::To(_))));
+            assert!(is_linked(&place));
         }
     }
 }
@@ -88,13 +91,7 @@ fn a_log_that_begins_right_after_the_archive_does_not_continue_it() {
     place.log.truncate(5);
     (0..10).for_each(|_| write(&mut place));
     for checkpoint in [10, 15] {
-        let mut place = Place {
-            log: place.log.clone(),
-            objects: place.objects.clone(),
-            owners: place.owners.clone(),
-            begun: place.begun.clone(),
-            ..place
-        };
+        let mut place = place.clone();
         let mut member = Member { purged: 10, ..Member::new(checkpoint, &place) };
         write_and_archive(&mut place, &mut member);
         assert_eq!((place.stretches()[0].1, place.restore()), (10, Some(25)));
@@ -139,9 +136,7 @@ fn the_log_keeps_the_entry_that_is_needed_to_compare_it_with_the_archives_end() 
         let mut member = member.restarted(place.log.len() as u64, &place);
         write_and_archive(&mut place, &mut member);
         assert_eq!(place.stretches().len(), 1);
-        let mut log_objects =
-            place.objects.values().filter_map(|(_, log_object)| log_object.as_ref());
-        assert!(log_objects.all(|log_object| matches!(log_object.link, Link::To(_))));
+        assert!(is_linked(&place));
     }
 }
 

@@ -33,19 +33,17 @@ impl Caller {
     fn turn(&mut self, place: &mut Place, fails: bool) {
         place.seconds += 1;
         self.apply(place);
-        let (now, time) = (place.now(), place.time());
+        let now = place.now();
         if let Some(name) = self.saving.take() {
             place.put(name, 300, None);
             self.archiver.done(now, Done::Saved(Ok(300)));
         }
-        let applied = place.log.last().expect("there is an entry").at;
-        let (durable, revision) = (applied.index, Revision(applied.index.0 as i64));
-        self.archiver.leads(true, durable);
+        let seen = place.seen(vec![1]);
+        self.archiver.leads(true, seen.durable);
         if now < self.archiver.deadline() {
             return;
         }
-        let births = vec![1];
-        let seen = Seen { now, time, is_current: true, durable, applied, revision, births };
+
         while let Some(order) = self.archiver.next(&seen) {
             match order {
                 Order::Save(name) => self.saving = Some(name),
