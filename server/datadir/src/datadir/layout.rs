@@ -288,11 +288,20 @@ pub(crate) fn has_superblock(folder: &Path) -> Result<bool, Cause> {
 
 /// The files that the mark [`RESTORED`] lists.
 pub(super) fn restored_files(member: &Path) -> Result<Vec<PathBuf>, Cause> {
-    let mark = member.join(RESTORED);
-    match fs::read_to_string(&mark) {
-        Ok(list) => Ok(list.lines().map(|file| member.join(file)).collect()),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-        Err(error) => Err(failed("read", &mark, &error)),
+    let list = text_of(&member.join(RESTORED))?.unwrap_or_default();
+    Ok(list.lines().map(|file| member.join(file)).collect())
+}
+
+/// The content of a file, if it exists.
+pub(super) fn text_of(file: &Path) -> Result<Option<String>, Cause> {
+    unless_missing(fs::read_to_string(file), file)
+}
+
+/// The result of a read of `path`. `None` if the path does not exist.
+pub(crate) fn unless_missing<T>(read: io::Result<T>, path: &Path) -> Result<Option<T>, Cause> {
+    match read {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        read => read.map(Some).map_err(|error| failed("read", path, &error)),
     }
 }
 
@@ -307,11 +316,7 @@ fn is_write_check(path: &Path) -> bool {
 
 /// Whether the name exists. A dangling symbolic link counts.
 pub(super) fn exists(path: &Path) -> Result<bool, Cause> {
-    match fs::symlink_metadata(path) {
-        Ok(_) => Ok(true),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-        Err(error) => Err(failed("read", path, &error)),
-    }
+    Ok(unless_missing(fs::symlink_metadata(path), path)?.is_some())
 }
 
 /// Whether the path is a mount point. A link to a mount point does not count.
@@ -334,9 +339,8 @@ pub(super) fn is_mounted(path: &Path) -> bool {
 
 /// The sorted paths in a folder. A missing folder counts as empty.
 pub(super) fn names(folder: &Path) -> Result<Vec<PathBuf>, Cause> {
-    let entries = match fs::read_dir(folder) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        entries => entries.map_err(|error| failed("read", folder, &error))?,
+    let Some(entries) = unless_missing(fs::read_dir(folder), folder)? else {
+        return Ok(Vec::new());
     };
     let paths: io::Result<Vec<PathBuf>> = entries.map(|entry| Ok(entry?.path())).collect();
     let mut paths = paths.map_err(|error| failed("read", folder, &error))?;

@@ -26,7 +26,9 @@ use rustix::fs::{Access, AtFlags, CWD, accessat};
 use tracing::warn;
 
 use super::cause::{advised, failed, unfit};
-use super::layout::{Layout, exists, has_extension, has_state_files, has_superblock, names};
+use super::layout::{
+    Layout, exists, has_extension, has_state_files, has_superblock, names, text_of,
+};
 use super::link::{self, OWNER, is_in};
 use super::steps::{self, REPLACED, Step};
 use super::{Obstacle, exclusive, lost, outdated};
@@ -180,12 +182,7 @@ fn random_id() -> Result<String, Cause> {
 }
 
 pub(super) fn id_in(folder: &Path) -> Result<Option<String>, Cause> {
-    let file = folder.join(ID);
-    match fs::read_to_string(&file) {
-        Ok(id) => Ok(Some(id)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(failed("read", &file, &error)),
-    }
+    text_of(&folder.join(ID))
 }
 
 /// Whether a member has used this directory as its `--wal-dir`.

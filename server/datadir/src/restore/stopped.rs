@@ -278,18 +278,14 @@ fn locks(folder: &Path) -> Result<Vec<File>, Cause> {
 /// Takes a shared lock, which fails while the member runs (law 2). A copy of the files may lack the
 /// lock file.
 fn lock(path: &Path, folder: &Path) -> Result<Option<File>, Cause> {
-    let unreadable = |error| failed("read", path, &error);
-    let file = match File::open(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        file => file.map_err(unreadable)?,
-    };
+    let Some(file) = layout::unless_missing(File::open(path), path)? else { return Ok(None) };
     match file.try_lock_shared() {
         Ok(()) => Ok(Some(file)),
         Err(TryLockError::WouldBlock) => Err(unfit(format!(
             "a member is still running in {}: stop it, or save a snapshot with etcdctl snapshot save",
             folder.display()
         ))),
-        Err(TryLockError::Error(error)) => Err(unreadable(error)),
+        Err(TryLockError::Error(error)) => Err(failed("read", path, &error)),
     }
 }
 
