@@ -38,15 +38,6 @@ impl error::Error for Error {
     }
 }
 
-impl From<Error> for io::Error {
-    fn from(error: Error) -> Self {
-        match error {
-            Error::Read { ref cause, .. } => Self::new(cause.kind(), error),
-            Error::Damaged { .. } => Self::new(io::ErrorKind::InvalidData, error),
-        }
-    }
-}
-
 /// The position of a page, for error messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Place {
@@ -92,14 +83,5 @@ impl error::Error for WriteError {
 impl From<io::Error> for WriteError {
     fn from(cause: io::Error) -> Self {
         Self::Sink(cause)
-    }
-}
-
-impl From<WriteError> for io::Error {
-    fn from(error: WriteError) -> Self {
-        match error {
-            WriteError::Sink(cause) => cause,
-            _ => Self::new(io::ErrorKind::InvalidInput, error),
-        }
     }
 }

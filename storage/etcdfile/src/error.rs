@@ -95,13 +95,3 @@ impl From<prost::DecodeError> for Error {
         Self::malformed(cause)
     }
 }
-
-impl From<Error> for io::Error {
-    fn from(error: Error) -> Self {
-        match error {
-            Error::File(cause) => cause.into(),
-            Error::Unreadable { cause, .. } => cause,
-            _ => Self::new(io::ErrorKind::InvalidData, error),
-        }
-    }
-}
