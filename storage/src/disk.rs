@@ -23,7 +23,7 @@
 //!     write may be submitted again.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use holdfast_core::store::{Cause, Fault, FaultKind, SystemError};
 
@@ -70,6 +70,11 @@ pub const STATE_FOLDER: &str = "snap/db";
 /// The real path of a folder in the member's directory.
 fn path_of(folder: &str) -> &str {
     if folder == "data" { STATE_FOLDER } else { folder }
+}
+
+/// Locks a mutex, even a poisoned one. Only for data that a panic cannot leave half changed.
+pub(crate) fn held<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The name of one of the member's files. It prints as the real path in the member's directory.

@@ -16,11 +16,11 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::OwnedFd;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use super::open_folder::{FOLDER, OpenFolder};
-use super::{FileName, lacks_descriptors};
+use super::{FileName, held, lacks_descriptors};
 
 /// The default number of files that stay open. Opening one again takes microseconds.
 const OPEN_FILES: usize = 400;
@@ -73,7 +73,7 @@ impl Descriptors {
                 Err(error) if lacks_descriptors(&error) => {}
                 result => return result,
             }
-            let mut kept = self.lock();
+            let mut kept = held(&self.kept);
             let has_closed = kept.close_one(None) || kept.reserve.pop().is_some();
             drop(kept);
             if !has_closed {
@@ -84,7 +84,7 @@ impl Descriptors {
 
     /// Fills the reserve as far as possible. Returns whether it is full.
     pub(crate) fn fill_reserve(&self) -> bool {
-        let mut kept = self.lock();
+        let mut kept = held(&self.kept);
         while kept.reserve.len() < RESERVE {
             match self.root.open_file(".", FOLDER) {
                 Ok(descriptor) => kept.reserve.push(descriptor),
@@ -96,31 +96,31 @@ impl Descriptors {
 
     /// Closes one descriptor of the reserve, if the reserve is full. Returns whether one was closed.
     pub(super) fn lend(&self) -> bool {
-        let mut kept = self.lock();
+        let mut kept = held(&self.kept);
         kept.reserve.len() == RESERVE && kept.reserve.pop().is_some()
     }
 
     pub(crate) fn set_files_max(&self, files_max: usize) {
-        let mut kept = self.lock();
+        let mut kept = held(&self.kept);
         kept.files_max = files_max;
         while kept.files.len() > files_max && kept.close_one(None) {}
     }
 
     pub(super) fn get(&self, file: &FileName) -> Option<Arc<Handle>> {
-        self.lock().files.get(file).cloned()
+        held(&self.kept).files.get(file).cloned()
     }
 
     /// Keeps a file open, and closes another one if there are too many.
     pub(super) fn keep(&self, file: &FileName, buffered: OwnedFd) -> Arc<Handle> {
         let handle = Arc::new(Handle { buffered, direct: OnceLock::new() });
-        let mut kept = self.lock();
+        let mut kept = held(&self.kept);
         while kept.files.len() >= kept.files_max && kept.close_one(Some(file)) {}
         kept.files.insert(file.clone(), handle.clone());
         handle
     }
 
     pub(super) fn renamed(&self, from: &FileName, to: &FileName) {
-        let files = &mut self.lock().files;
+        let files = &mut held(&self.kept).files;
         files.remove(to);
         if let Some(handle) = files.remove(from) {
             files.insert(to.clone(), handle);
@@ -129,12 +129,7 @@ impl Descriptors {
 
     /// Closes a file, as soon as no operation uses it.
     pub(super) fn close(&self, file: &FileName) {
-        self.lock().files.remove(file);
-    }
-
-    /// Ignores a poisoned lock, because a panic cannot leave the collections half changed.
-    fn lock(&self) -> MutexGuard<'_, Kept> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+        held(&self.kept).files.remove(file);
     }
 }
 
@@ -174,7 +169,7 @@ mod tests {
         keep("b");
         let mut seen = Vec::new();
         let opened = descriptors.obtain(|| {
-            let kept = descriptors.lock();
+            let kept = held(&descriptors.kept);
             seen.push((kept.files.len(), kept.reserve.len()));
             let error = [Errno::MFILE, Errno::NFILE][seen.len() % 2];
             if seen.len() < 10 { Err(error.into()) } else { Ok(()) }

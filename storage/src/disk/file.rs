@@ -32,7 +32,7 @@ use std::io;
 use std::num::NonZeroU64;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 
 use holdfast_core::store::SystemError;
 use rustix::fs::{Advice, FlockOperation, OFlags};
@@ -43,7 +43,7 @@ use super::descriptors::{Descriptors, Handle};
 use super::folders::Folders;
 use super::open_folder::{OpenFolder, OpenTree};
 use super::pace::Pace;
-use super::{BLOCK, Buffer, Disk, DiskOp, DiskSpace, Done, FileName, NoRoom};
+use super::{BLOCK, Buffer, Disk, DiskOp, DiskSpace, Done, FileName, NoRoom, held};
 
 /// `Create` writes this many zeros at a time. If they go through the page cache, it syncs after
 /// `ZERO_CHUNKS_PER_SYNC` writes. Otherwise a file of 64 MiB would end in one long flush that
@@ -368,10 +368,6 @@ impl FileDisk {
             _ => self.folders.sync_open(&folder),
         }
     }
-
-    fn read_at(&self, file: &FileName, offset: u64, into: &mut [u8]) -> io::Result<()> {
-        read_fully(&self.handle(file)?.buffered, file, offset, into)
-    }
 }
 
 impl Disk for FileDisk {
@@ -387,13 +383,13 @@ impl Disk for FileDisk {
     }
 
     fn read(&self, file: &FileName, offset: u64, into: &mut [u8]) -> io::Result<()> {
-        self.read_at(file, offset, into)
+        read_fully(&self.handle(file)?.buffered, file, offset, into)
     }
 
     fn read_medium(&self, file: &FileName, offset: u64, into: &mut [u8]) -> io::Result<()> {
         let fd = match self.open_file(file, OFlags::RDONLY | OFlags::DIRECT) {
             // The file system has no direct reads.
-            Err(error) if !super::shows_damage(&error) => return self.read_at(file, offset, into),
+            Err(error) if !super::shows_damage(&error) => return self.read(file, offset, into),
             fd => fd?,
         };
         let skipped = offset as usize % BLOCK;
@@ -405,7 +401,7 @@ impl Disk for FileDisk {
         match read_fully(&fd, file, offset - skipped as u64, blocks) {
             // The device has larger sectors, or the file does not end with a whole block.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
-                self.read_at(file, offset, into)
+                self.read(file, offset, into)
             }
             read => read.map(|()| into.copy_from_slice(&blocks[skipped..][..into.len()])),
         }
@@ -441,8 +437,7 @@ impl Disk for FileDisk {
             DiskOp::Rename { from, to } => self.rename(&from, &to).map(|()| Done::default()),
             DiskOp::Remove { file } => self.remove(&file).map(|()| Done::default()),
             DiskOp::Read { file, offset, len } => {
-                let mut data = vec![0; len];
-                self.read_at(&file, offset, &mut data)?;
+                let data = super::read_bytes(self, &file, offset, len)?;
                 Ok(Done { data, ..Done::default() })
             }
             DiskOp::Finished(result) => result.map(|()| Done::default()),
@@ -597,10 +592,8 @@ fn wait_for_writes(folder: &OpenFolder, patience: std::time::Duration) -> io::Re
             if begun.elapsed() > patience {
                 let cause =
                     "a process that has ended is still writing to it: the disk does not answer";
-                return Err(io::Error::new(
-                    io::ErrorKind::ResourceBusy,
-                    format!("{}: {cause}", path.display()),
-                ));
+                let cause = format!("{}: {cause}", path.display());
+                return Err(io::Error::new(io::ErrorKind::ResourceBusy, cause));
             }
             std::thread::sleep(std::time::Duration::from_millis(5));
         }
@@ -670,11 +663,6 @@ fn write_fully(
         }
     }
     Ok(())
-}
-
-/// Locks a mutex, even a poisoned one: a panic cannot leave these collections half changed.
-fn held<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -8,9 +8,9 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Mutex, MutexGuard};
+use std::sync::Mutex;
 
-use super::{BLOCK, Disk, DiskOp, DiskSpace, Done, FileName, NoRoom};
+use super::{BLOCK, Disk, DiskOp, DiskSpace, Done, FileName, NoRoom, held, read_bytes};
 
 /// The bytes of every file.
 pub type Image = BTreeMap<FileName, Vec<u8>>;
@@ -46,28 +46,20 @@ impl MemoryDisk {
     }
 
     pub fn image(&self) -> Image {
-        self.files().clone()
+        held(&self.files).clone()
     }
 
     /// Limits the total size of all files to this many bytes.
     pub fn set_capacity(&self, bytes: u64) {
-        *self.capacity.lock().expect("no holder panics") = bytes;
-    }
-
-    fn files(&self) -> MutexGuard<'_, Image> {
-        self.files.lock().expect("no holder panics")
-    }
-
-    fn capacity(&self) -> u64 {
-        *self.capacity.lock().expect("no holder panics")
+        *held(&self.capacity) = bytes;
     }
 
     fn create(&self, file: FileName, len: u64) -> io::Result<()> {
-        let mut files = self.files();
+        let mut files = held(&self.files);
         if files.contains_key(&file) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
-        if used(&files) + len > self.capacity() {
+        if used(&files) + len > *held(&self.capacity) {
             return Err(io::ErrorKind::StorageFull.into());
         }
         files.insert(file, vec![0; usize::try_from(len).map_err(io::Error::other)?]);
@@ -85,13 +77,13 @@ fn missing(file: &FileName) -> io::Error {
 
 impl Disk for MemoryDisk {
     fn list(&self, folder: &str) -> io::Result<Vec<(FileName, u64)>> {
-        let files = self.files();
+        let files = held(&self.files);
         let inside = files.iter().filter(|(file, _)| file.folder() == folder);
         Ok(inside.map(|(file, bytes)| (file.clone(), bytes.len() as u64)).collect())
     }
 
     fn read(&self, file: &FileName, offset: u64, into: &mut [u8]) -> io::Result<()> {
-        let files = self.files();
+        let files = held(&self.files);
         let bytes = files.get(file).ok_or_else(|| missing(file))?;
         let end = bytes.len().min(usize::try_from(offset).map_err(io::Error::other)?);
         let from = &bytes[end..];
@@ -106,9 +98,9 @@ impl Disk for MemoryDisk {
         match op.computed() {
             DiskOp::Create { file, len } => self.create(file, len)?,
             DiskOp::Write { file, parts, sync: _ } => {
-                let mut files = self.files();
+                let mut files = held(&self.files);
                 let wanted: u64 = parts.iter().map(|(_, part)| part.len() as u64).sum();
-                if self.overwrites_elsewhere && used(&files) + wanted > self.capacity() {
+                if self.overwrites_elsewhere && used(&files) + wanted > *held(&self.capacity) {
                     return Err(NoRoom::error(io::ErrorKind::StorageFull.into(), file, parts));
                 }
                 let bytes = files.get_mut(&file).ok_or_else(|| missing(&file))?;
@@ -124,17 +116,15 @@ impl Disk for MemoryDisk {
                 return Ok(Done { buffers, ..Done::default() });
             }
             DiskOp::Rename { from, to } => {
-                let mut files = self.files();
+                let mut files = held(&self.files);
                 let bytes = files.remove(&from).ok_or_else(|| missing(&from))?;
                 files.insert(to, bytes);
             }
             DiskOp::Remove { file } => {
-                self.files().remove(&file);
+                held(&self.files).remove(&file);
             }
             DiskOp::Read { file, offset, len } => {
-                let mut data = vec![0; len];
-                self.read(&file, offset, &mut data)?;
-                return Ok(Done { data, ..Done::default() });
+                return Ok(Done { data: read_bytes(self, &file, offset, len)?, ..Done::default() });
             }
             DiskOp::Finished(result) => result?,
             DiskOp::Compute(_) => unreachable!("it is made"),
@@ -143,8 +133,8 @@ impl Disk for MemoryDisk {
     }
 
     fn space(&self) -> io::Result<DiskSpace> {
-        let total = self.capacity();
-        Ok(DiskSpace { free: total.saturating_sub(used(&self.files())), total })
+        let total = *held(&self.capacity);
+        Ok(DiskSpace { free: total.saturating_sub(used(&held(&self.files))), total })
     }
 
     fn overwrites_need_room(&self) -> bool {

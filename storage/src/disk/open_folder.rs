@@ -18,14 +18,14 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use holdfast_core::store::Cause;
 use rustix::fs::{AtFlags, CWD, Dir, FileType, FlockOperation, Mode, OFlags, flock};
 use rustix::io::Errno;
 
 use super::free_space::FreeSpace;
-use super::{DiskSpace, path_of};
+use super::{DiskSpace, held, path_of};
 
 /// After this many failed checks of the path in a row, the folder counts as moved. A single failure
 /// may come from a network file system, or from a lack of memory.
@@ -176,13 +176,13 @@ impl OpenTree {
         if name.is_empty() {
             return Ok(self.root.clone());
         }
-        if let Some(folder) = self.below().get(name) {
+        if let Some(folder) = held(&self.below).get(name) {
             return Ok(folder.clone());
         }
         let (path, fd) =
             (self.root.path.join(path_of(name)), self.root.open_file(path_of(name), FOLDER)?);
         let opened = Arc::new(OpenFolder::new(path, fd));
-        Ok(self.below().entry(name.to_owned()).or_insert(opened).clone())
+        Ok(held(&self.below).entry(name.to_owned()).or_insert(opened).clone())
     }
 
     /// Makes a folder that only its owner may enter, and the folder above it, unless they exist.
@@ -207,20 +207,15 @@ impl OpenTree {
     /// Closes and removes an empty folder. Does not sync its name.
     #[cfg(target_os = "linux")]
     pub(super) fn remove(&self, name: &str) -> io::Result<()> {
-        self.below().remove(name);
+        held(&self.below).remove(name);
         Ok(rustix::fs::unlinkat(&*self.root, name, AtFlags::REMOVEDIR)?)
     }
 
     /// Returns a message about the first folder whose path no longer leads to it.
     pub(super) fn misplacement(&self) -> Option<String> {
         // Release the lock before the checks, because a file system may hang.
-        let below = Vec::from_iter(self.below().values().cloned());
+        let below = Vec::from_iter(held(&self.below).values().cloned());
         [&self.root].into_iter().chain(&below).find_map(|folder| folder.misplacement())
-    }
-
-    /// Ignores a poisoned lock, because a panic cannot leave the map half changed.
-    fn below(&self) -> MutexGuard<'_, BTreeMap<String, Arc<OpenFolder>>> {
-        self.below.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -28,8 +28,8 @@ use super::{Completion, Disk, DiskOp, DiskQueue, FileName, NoRoom, Owner, Token}
 mod disk_thread;
 mod thread_queue;
 
-use disk_thread::Shared;
-pub(super) use disk_thread::{DiskThread, Wake};
+use disk_thread::{DiskThread, Shared};
+pub(super) use disk_thread::{SideThreads, Wake};
 use thread_queue::Queue;
 
 /// How many times the log's thread polls its empty queue before it sleeps. This takes some tens of
@@ -39,9 +39,7 @@ const SPINS: usize = 2_000;
 /// Four threads in front of a [`Disk`].
 pub struct Pool {
     log: DiskThread,
-    fetches: DiskThread,
-    reads: DiskThread,
-    rest: DiskThread,
+    others: SideThreads,
 }
 
 impl Pool {
@@ -49,9 +47,7 @@ impl Pool {
     pub fn new(disk: Arc<dyn Disk>, wake: Box<dyn Fn() + Send + Sync>) -> Pool {
         let wake: Wake = wake.into();
         let log = DiskThread::run("disk-log", disk.clone(), wake.clone(), run_log);
-        let fetches = DiskThread::new("disk-fetch", disk.clone(), wake.clone());
-        let reads = DiskThread::new("disk-read", disk.clone(), wake.clone());
-        Pool { log, fetches, reads, rest: DiskThread::new("disk-rest", disk, wake) }
+        Pool { log, others: SideThreads::new(disk, &wake) }
     }
 }
 
@@ -59,17 +55,13 @@ impl DiskQueue for Pool {
     fn submit(&self, token: Token, op: DiskOp) {
         match (token.owner, &op) {
             (Owner::Wal, DiskOp::Write { .. }) => self.log.submit(token, op),
-            (Owner::Fetch, _) => self.fetches.submit(token, op),
-            (Owner::Cache | Owner::Check, _) => self.reads.submit(token, op),
-            _ => self.rest.submit(token, op),
+            _ => self.others.submit(token, op),
         }
     }
 
     fn reap(&self, into: &mut Vec<Completion>) {
         self.log.reap(into);
-        self.fetches.reap(into);
-        self.reads.reap(into);
-        self.rest.reap(into);
+        self.others.reap(into);
     }
 }
 
@@ -103,7 +95,7 @@ fn perform_run(disk: &dyn Disk, mut run: Vec<(Token, DiskOp)>, into: &mut Vec<Co
     let (Some(mut failure), Some(_), Some(file)) = (failure, written.peek(), file) else { return };
     if failure.is_for_room {
         // The writes before the refused one still need their sync.
-        match disk.perform(DiskOp::Write { file, parts: Vec::new(), sync: true }) {
+        match disk.perform(DiskOp::sync(file)) {
             Ok(_) => return,
             Err(error) => failure = Failure::new(&error),
         }
@@ -121,11 +113,8 @@ struct Failure {
 
 impl Failure {
     fn new(error: &io::Error) -> Failure {
-        Failure {
-            error: SystemError::of(error),
-            cause: error.to_string(),
-            is_for_room: NoRoom::is_in(error),
-        }
+        let (cause, is_for_room) = (error.to_string(), NoRoom::is_in(error));
+        Failure { error: SystemError::of(error), cause, is_for_room }
     }
 
     fn error(&self) -> io::Error {

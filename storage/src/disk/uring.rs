@@ -33,7 +33,7 @@ use std::sync::Arc;
 use rustix::event::{EventfdFlags, eventfd};
 
 use super::file::{FileDisk, check_aligned, length_of};
-use super::pool::{DiskThread, Wake};
+use super::pool::{SideThreads, Wake};
 use super::{BLOCK, Buffer, Completion, Disk, DiskOp, DiskQueue, FileName, Owner, Token};
 
 mod flight;
@@ -46,11 +46,7 @@ use ring::Ring;
 pub struct Uring {
     disk: Arc<FileDisk>,
     state: RefCell<State>,
-    /// The thread that only reads old log entries, and the values that commands wait for.
-    fetches: DiskThread,
-    /// Fills the cache and checks files, so that neither waits behind a checkpoint.
-    reads: DiskThread,
-    rest: DiskThread,
+    others: SideThreads,
     wake: Wake,
     event: OwnedFd,
 }
@@ -74,11 +70,9 @@ impl Uring {
         let event = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
         let ring = Ring::new(event.as_fd())?;
         let wake: Wake = wake.into();
-        let fetches = DiskThread::new("disk-fetch", disk.clone(), wake.clone());
-        let reads = DiskThread::new("disk-read", disk.clone(), wake.clone());
-        let rest = DiskThread::new("disk-rest", disk.clone(), wake.clone());
+        let others = SideThreads::new(disk.clone(), &wake);
         let state = RefCell::new(State { ring, ended: Vec::new() });
-        let uring = Uring { disk, state, fetches, reads, rest, wake, event };
+        let uring = Uring { disk, state, others, wake, event };
         uring.prove()?;
         Ok(uring)
     }
@@ -150,9 +144,7 @@ impl DiskQueue for Uring {
     fn submit(&self, token: Token, op: DiskOp) {
         match (token.owner, &op) {
             (Owner::Wal, DiskOp::Write { .. }) => self.write(token, op),
-            (Owner::Fetch, _) => self.fetches.submit(token, op),
-            (Owner::Cache | Owner::Check, _) => self.reads.submit(token, op),
-            _ => self.rest.submit(token, op),
+            _ => self.others.submit(token, op),
         }
     }
 
@@ -169,9 +161,7 @@ impl DiskQueue for Uring {
         let State { ring, ended } = &mut *self.state.borrow_mut();
         ring.collect(&self.disk, ended);
         into.append(ended);
-        self.fetches.reap(into);
-        self.reads.reap(into);
-        self.rest.reap(into);
+        self.others.reap(into);
     }
 }
 

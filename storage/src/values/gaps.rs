@@ -14,12 +14,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use holdfast_core::id::{RevSub, Revision};
 use holdfast_core::store::{Fault, Record};
 
-use crate::disk::FileName;
+use crate::disk::{FileName, held};
 
 /// The damaged blocks of one file, by block number. The number after the last block stands for the
 /// footer.
@@ -64,40 +64,36 @@ impl Gap {
 
 impl Gaps {
     pub(crate) fn get(&self, number: usize) -> Option<Gap> {
-        self.lock().get(&number).cloned()
+        held(&self.0).get(&number).cloned()
     }
 
     pub(crate) fn add(&self, number: usize, gap: Gap) -> bool {
-        let mut gaps = self.lock();
+        let mut gaps = held(&self.0);
         !gaps.contains_key(&number) && gaps.insert(number, gap).is_none()
     }
 
     pub(crate) fn patch(&self, number: usize, patch: Patch) {
-        self.lock().entry(number).and_modify(|gap| gap.patch = Some(patch));
+        held(&self.0).entry(number).and_modify(|gap| gap.patch = Some(patch));
     }
 
     /// Forgets a gap, because its block can be read again.
     pub(crate) fn remove(&self, number: usize) {
-        self.lock().remove(&number);
+        held(&self.0).remove(&number);
     }
 
     pub(crate) fn all(&self) -> Vec<(usize, Gap)> {
-        self.lock().iter().map(|(number, gap)| (*number, gap.clone())).collect()
+        held(&self.0).iter().map(|(number, gap)| (*number, gap.clone())).collect()
     }
 
     pub(crate) fn each(&self, holds: impl Fn(usize, &Gap) -> bool) -> bool {
         // Search backwards: repairs go through a file from its beginning, so the unpatched gaps are
         // at its end.
-        self.lock().iter().rev().all(|(number, gap)| holds(*number, gap))
+        held(&self.0).iter().rev().all(|(number, gap)| holds(*number, gap))
     }
 
     /// Whether the file has no known damage.
     pub(crate) fn is_empty(&self) -> bool {
-        self.lock().is_empty()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<usize, Gap>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        held(&self.0).is_empty()
     }
 }
 
@@ -124,7 +120,7 @@ impl<F> Findings<F> {
     }
 
     pub(crate) fn push(&self, finding: Finding<F>) {
-        self.list.lock().unwrap_or_else(PoisonError::into_inner).push(finding);
+        held(&self.list).push(finding);
         self.are_new.store(true, Ordering::Release);
     }
 
@@ -134,6 +130,6 @@ impl<F> Findings<F> {
 
     pub(crate) fn take(&self) -> Vec<Finding<F>> {
         self.are_new.store(false, Ordering::SeqCst);
-        std::mem::take(&mut self.list.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut held(&self.list))
     }
 }

@@ -11,13 +11,44 @@
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
-use super::thread_queue::{ThreadQueue, held};
-use crate::disk::{Completion, Disk, DiskOp, Token};
+use super::thread_queue::ThreadQueue;
+use crate::disk::{Completion, Disk, DiskOp, Owner, Token, held};
 
 /// The thread calls this when there are completions to reap.
 pub(in crate::disk) type Wake = Arc<dyn Fn() + Send + Sync>;
 
-pub(in crate::disk) struct DiskThread {
+/// The threads for all operations but the log's writes.
+pub(in crate::disk) struct SideThreads {
+    /// Reads only old log entries, and the values that commands wait for.
+    fetches: DiskThread,
+    /// Fills the cache and checks files, so that neither waits behind a checkpoint.
+    reads: DiskThread,
+    rest: DiskThread,
+}
+
+impl SideThreads {
+    pub(crate) fn new(disk: Arc<dyn Disk>, wake: &Wake) -> SideThreads {
+        let start = |name| DiskThread::run(name, disk.clone(), wake.clone(), one_by_one);
+        let [fetches, reads, rest] = ["disk-fetch", "disk-read", "disk-rest"].map(start);
+        SideThreads { fetches, reads, rest }
+    }
+
+    pub(crate) fn submit(&self, token: Token, op: DiskOp) {
+        match token.owner {
+            Owner::Fetch => self.fetches.submit(token, op),
+            Owner::Cache | Owner::Check => self.reads.submit(token, op),
+            Owner::Wal | Owner::Engine => self.rest.submit(token, op),
+        }
+    }
+
+    pub(crate) fn reap(&self, into: &mut Vec<Completion>) {
+        self.fetches.reap(into);
+        self.reads.reap(into);
+        self.rest.reap(into);
+    }
+}
+
+pub(super) struct DiskThread {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
 }
@@ -30,11 +61,6 @@ pub(super) struct Shared {
 }
 
 impl DiskThread {
-    /// Starts a thread that performs one operation after the other.
-    pub(crate) fn new(name: &str, disk: Arc<dyn Disk>, wake: Wake) -> DiskThread {
-        DiskThread::run(name, disk, wake, one_by_one)
-    }
-
     /// Starts a thread that runs `work`, which returns when the queue is closed.
     pub(super) fn run(
         name: &str,

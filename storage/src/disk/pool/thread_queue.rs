@@ -8,9 +8,9 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, Mutex, PoisonError};
 
-use crate::disk::{DiskOp, Token};
+use crate::disk::{DiskOp, Token, held};
 
 #[derive(Default)]
 pub(super) struct ThreadQueue {
@@ -71,9 +71,4 @@ impl ThreadQueue {
         self.waiting.store(queue.orders.len(), Ordering::Release);
         Some(taken)
     }
-}
-
-/// Locks a mutex, even a poisoned one: a panic cannot leave this data half changed.
-pub(super) fn held<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
