@@ -79,22 +79,7 @@ struct Memo {
 pub struct Root(Arc<Pinned>);
 
 /// The value of a key. A long value is put together from overflow pages.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Value<'a>(Cow<'a, [u8]>);
-
-impl Value<'_> {
-    pub fn into_vec(self) -> Vec<u8> {
-        self.0.into_owned()
-    }
-}
-
-impl Deref for Value<'_> {
-    type Target = [u8];
-
-    fn deref(&self) -> &[u8] {
-        &self.0
-    }
-}
+pub type Value<'a> = Cow<'a, [u8]>;
 
 /// The function that a scan calls with each key and value. The scan ends early when it breaks.
 pub type Visit<'v> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'v;
@@ -142,7 +127,7 @@ impl Tree {
             search::locate(self.view(), self.top, key)
         }));
         let (found, leaf) = (path.found, path.leaf());
-        found.then(|| Value(search::value_of(self.view(), &self.page(leaf.frame).entry(leaf.at))))
+        found.then(|| search::value_of(self.view(), &self.page(leaf.frame).entry(leaf.at)))
     }
 
     /// Returns the path to `key` for a change. Uses up the cached path, if that is for this key.
@@ -150,16 +135,6 @@ impl Tree {
         let memo = self.memo.get_mut();
         let known = memo.path.take().filter(|_| memo.key == key);
         known.unwrap_or_else(|| search::locate(self.frames.view(), self.top, key))
-    }
-
-    /// Inserts or replaces the value of `key`. `count_live` counts the entry only if it is `live`.
-    pub fn insert(&mut self, key: &[u8], value: &[u8], live: bool) {
-        self.put(key, value, live);
-    }
-
-    /// Removes `key`. Returns whether it was there.
-    pub fn remove(&mut self, key: &[u8]) -> bool {
-        self.take_out(key)
     }
 
     /// Visits the entries with keys in `from .. below` in order, until `visit` breaks.
@@ -202,7 +177,11 @@ impl Tree {
         root: PageRef,
         place: &str,
     ) -> Result<Tree, Fault> {
-        load::load(next_page, root, place)
+        let (mut loader, mut image) = (TreeLoader::new(root, place)?, [0; SIZE]);
+        while !loader.is_complete() && next_page(&mut image)? {
+            loader.push(&mut image)?;
+        }
+        loader.into_tree()
     }
 
     pub fn stats(&self) -> TreeStats {

@@ -36,7 +36,8 @@ impl Stored<'_> {
 }
 
 impl Tree {
-    pub(super) fn put(&mut self, key: &[u8], value: &[u8], live: bool) {
+    /// Inserts or replaces the value of `key`. `count_live` counts the entry only if it is `live`.
+    pub fn insert(&mut self, key: &[u8], value: &[u8], live: bool) {
         let mut path = self.way(key);
         self.own(&mut path);
         let mut stored = Stored { flags: if live { LIVE } else { 0 }, value, tail: [0; TAIL] };
@@ -51,7 +52,8 @@ impl Tree {
         }
     }
 
-    pub(super) fn take_out(&mut self, key: &[u8]) -> bool {
+    /// Removes `key`. Returns whether it was there.
+    pub fn remove(&mut self, key: &[u8]) -> bool {
         let mut path = self.way(key);
         if !path.found {
             return false;

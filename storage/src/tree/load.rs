@@ -19,25 +19,12 @@ use holdfast_core::store::{Fault, FaultKind};
 use super::check::inspect;
 use super::frame::{Frame, Frames, View};
 use super::page::{
-    HEADER, Image, KEY_HEAD, KEY_INLINE_MAX, KEY_LONG, Kind, LIVE, Page, SIZE, VALUE_INLINE_MAX,
+    HEADER, Image, KEY_HEAD, KEY_INLINE_MAX, KEY_LONG, Kind, LIVE, Page, VALUE_INLINE_MAX,
     VALUE_LONG, field, get_u16, get_u32, get_u64, put_u32,
 };
 use super::search::{LEVELS_MAX, push_key};
 use super::write::{low_head, places};
 use super::{PageRef, Top, Tree, chain};
-
-/// Supplies the next page: fills the buffer and returns true, or returns false at the end.
-pub(super) type NextPage<'n> = dyn FnMut(&mut Image) -> Result<bool, Fault> + 'n;
-
-/// Reads the pages `0 ..= root.page`.
-pub(super) fn load(next: &mut NextPage<'_>, root: PageRef, place: &str) -> Result<Tree, Fault> {
-    let mut loader = TreeLoader::new(root, place)?;
-    let mut image = [0; SIZE];
-    while !loader.is_complete() && next(&mut image)? {
-        loader.push(&mut image)?;
-    }
-    loader.into_tree()
-}
 
 /// Loads the pages of a tree one by one, so that a caller can spread the work over several steps.
 pub(crate) struct TreeLoader {
@@ -81,12 +68,8 @@ impl TreeLoader {
 }
 
 fn fault(place: &str, page: u64, cause: impl std::fmt::Display) -> Fault {
-    Fault::of(
-        FaultKind::DamagedState,
-        "cannot load the key index",
-        format!("{place}, page {page}"),
-        cause,
-    )
+    let place = format!("{place}, page {page}");
+    Fault::of(FaultKind::DamagedState, "cannot load the key index", place, cause)
 }
 
 struct Loader {

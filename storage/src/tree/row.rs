@@ -128,13 +128,7 @@ fn try_decode(bytes: &[u8]) -> Option<Row> {
     let main = reader.varint()? as i64;
     let sub = u32::try_from(reader.varint()?).ok()?;
     let version = reader.varint()? as i64;
-    let mut row = Row {
-        modified: RevSub::new(main, sub),
-        created: Revision(0),
-        version,
-        lease: LeaseId::NONE,
-        value_len: 0,
-    };
+    let mut row = Row { version, ..Row::tombstone(RevSub::new(main, sub)) };
     if version != 0 {
         row.created = Revision(main.wrapping_sub(reader.varint()? as i64));
         row.lease = LeaseId(reader.varint()? as i64);

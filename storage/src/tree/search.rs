@@ -87,7 +87,7 @@ pub(super) fn get<'a>(view: View<'a>, top: Top, key: &[u8]) -> Option<Value<'a>>
         page = descend(view, page, child_slot(view, page, key));
     }
     let at = find(view, page, key).ok()?;
-    Some(Value(value_of(view, &page.entry(at))))
+    Some(value_of(view, &page.entry(at)))
 }
 
 /// Visits the values of some keys, in their order. The searches are interleaved, so that their CPU
@@ -102,7 +102,7 @@ pub(super) fn get_each<K: Deref<Target = [u8]>>(
         for (key, frame) in keys.iter().zip(leaves(view, top, keys)) {
             let page = Page(view.image(frame));
             let at = find(view, page, key).ok();
-            visit(at.map(|at| Value(value_of(view, &page.entry(at)))));
+            visit(at.map(|at| value_of(view, &page.entry(at))));
         }
     }
 }
@@ -187,9 +187,7 @@ fn rank(view: View<'_>, top: Top, key: &[u8]) -> u64 {
         rank += sum(page, at, |index| page.child(index).live);
         page = descend(view, page, at);
     }
-    let at = match find(view, page, key) {
-        Ok(at) | Err(at) => at,
-    };
+    let (Ok(at) | Err(at)) = find(view, page, key);
     rank + sum(page, at, |index| u64::from(page.entry_is_live(index)))
 }
 

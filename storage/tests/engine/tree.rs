@@ -122,7 +122,7 @@ fn assert_same_places(root: &Root, model: &Model, probes: &[Vec<u8>]) {
 /// Tests the tree's cache of the last path: reads the key that is about to change, a key beside it,
 /// or none.
 fn look(tree: &mut Tree, model: &Model, key: &[u8], how: usize) {
-    let seen = |tree: &Tree, key: &[u8]| tree.get(key).map(|value| value.into_vec());
+    let seen = |tree: &Tree, key: &[u8]| tree.get(key).map(|value| value.into_owned());
     let there = |key: &[u8]| model.get(key).map(|(value, _)| value.clone());
     if how.is_multiple_of(2) {
         assert_eq!(seen(tree, key), there(key));
