@@ -127,36 +127,21 @@ impl Receiver {
     /// Handles an offer of a snapshot, a chunk of one, or a probe.
     pub(crate) fn message(&mut self, from: MemberId, message: Transfer, context: &mut Context<'_>) {
         self.quiet = 0;
+        let current = self.incoming.as_ref().map(|it| (it.from, it.number));
         match message {
             Transfer::Offer { number, meta, term, files } => {
-                match check_offer(&meta, files) {
-                    Some(files) => {
-                        let (next, held, phase) = (0, Vec::new(), Phase::Receiving);
-                        let (early, buffer) = (BTreeMap::new(), None);
-                        let offered = Incoming {
-                            from,
-                            number,
-                            term,
-                            meta,
-                            files,
-                            next,
-                            held,
-                            phase,
-                            early,
-                            buffer,
-                        };
-                        self.offer(offered, context);
-                    }
-                    None => context.stop(from, number),
+                let Some(files) = check_offer(&meta, files) else {
+                    return context.stop(from, number);
                 };
+                let ((next, held, early, buffer), phase) = (Default::default(), Phase::Receiving);
+                let offered =
+                    Incoming { from, number, term, meta, files, next, held, phase, early, buffer };
+                self.offer(offered, context);
             }
             Transfer::Chunk { number, .. } | Transfer::Probe { number }
-                if self
-                    .incoming
-                    .as_ref()
-                    .is_none_or(|it| (it.from, it.number) != (from, number)) =>
+                if current != Some((from, number)) =>
             {
-                context.stop(from, number);
+                context.stop(from, number)
             }
             Transfer::Chunk { file, offset, data, .. } => {
                 self.chunk(FilePosition { file, offset }, data, context);
@@ -191,8 +176,7 @@ impl Receiver {
     /// Handles a `Stop` of the sender. The files that have arrived stay for the next attempt.
     pub(crate) fn stopped(&mut self, from: MemberId, number: u64) {
         let receiving = |incoming: &mut Incoming| {
-            incoming.from == from
-                && incoming.number == number
+            (incoming.from, incoming.number) == (from, number)
                 && matches!(incoming.phase, Phase::Receiving)
         };
         self.incoming.take_if(receiving);

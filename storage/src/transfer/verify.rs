@@ -209,9 +209,8 @@ impl Verifier {
 
 impl Totals {
     fn add(&mut self, block: &Block, first: RevSub) -> Result<(), &'static str> {
-        let mut records = block.records();
         let mut count = 0;
-        while let Some(record) = records.next()? {
+        for record in block.raw_records() {
             record.verify()?;
             if self.last.is_some_and(|last| last >= record.at) || (count == 0 && record.at != first)
             {

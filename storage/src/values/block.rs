@@ -294,10 +294,6 @@ impl Block {
         decode(&mut Reader::new(&self.0.bytes[start as usize..]))
     }
 
-    pub(crate) fn records(&self) -> Records<'_> {
-        Records { reader: Reader::new(&self.0.bytes[BLOCK_HEADER..]) }
-    }
-
     /// Verifies a record's checksum, and returns a copy of the record.
     pub(crate) fn record(&self, raw: &RawRecord<'_>) -> Result<Record, &'static str> {
         raw.verify()?;
@@ -312,21 +308,6 @@ impl Block {
     pub(crate) fn count(&self) -> u32 {
         let bytes = &self.0.bytes[20..24];
         u32::from_le_bytes(bytes.try_into().expect("the slice has four bytes"))
-    }
-}
-
-#[derive(Debug)]
-pub(crate) struct Records<'a> {
-    reader: Reader<'a>,
-}
-
-impl<'a> Records<'a> {
-    /// The next record. Its checksum is not verified.
-    pub(crate) fn next(&mut self) -> Result<Option<RawRecord<'a>>, &'static str> {
-        if self.reader.is_empty() {
-            return Ok(None);
-        }
-        decode(&mut self.reader).map(Some).ok_or("a record of the block cannot be decoded")
     }
 }
 

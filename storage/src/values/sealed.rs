@@ -151,8 +151,7 @@ impl Sealed {
             };
             for block in blocks.into_iter().take(numbers.end - number) {
                 let damaged = |cause| self.damaged_block(number, &cause);
-                let mut records = block.records();
-                while let Some(raw) = records.next().map_err(damaged)? {
+                for raw in block.raw_records() {
                     if raw.at >= from && visit(&block.record(&raw).map_err(damaged)?).is_break() {
                         return Ok(ControlFlow::Break(()));
                     }

@@ -84,11 +84,8 @@ impl Wal {
         match result {
             Ok(done) => done.buffers.into_iter().for_each(|buffer| self.keep(buffer)),
             Err(error) => {
-                return self.poison(Fault::disk(
-                    "cannot complete a directory of the log",
-                    "wal",
-                    error,
-                ));
+                let what = "cannot complete a directory of the log";
+                return self.poison(Fault::disk(what, "wal", error));
             }
         }
         self.retire_durable_batches(ops);
