@@ -53,6 +53,7 @@ pub use rustix::process::Signal;
 pub use authority::{Authority, Issued};
 pub use cluster::Cluster;
 pub use error::Error;
+pub use etcd::trial::gunzip;
 pub use folder::Folder;
 pub use https::Https;
 pub use layout::{Layout, Scheme, free_port};

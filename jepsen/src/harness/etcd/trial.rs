@@ -54,8 +54,8 @@ impl Trial {
     }
 }
 
-/// The content of a file that [`Trial::record`] has written.
-pub fn recorded(path: &Path) -> Vec<u8> {
+/// The content of a compressed file, such as one that [`Trial::record`] has written.
+pub fn gunzip(path: &Path) -> Vec<u8> {
     let (packed, mut content) = (fs::read(path).expect("it is readable"), Vec::new());
     GzDecoder::new(&packed[..]).read_to_end(&mut content).expect("it is compressed");
     content

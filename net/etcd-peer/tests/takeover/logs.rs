@@ -18,7 +18,7 @@ use holdfast_core::machine::{self, Applied};
 use holdfast_core::takeover::{Mixed, Release, is_mislabelled};
 use holdfast_etcd_peer::{entry, raftpb};
 use holdfast_etcdfile::{Downgrade, State};
-use holdfast_jepsen::harness::etcd::trial::{Trial, recorded};
+use holdfast_jepsen::harness::etcd::trial::{Trial, gunzip};
 use holdfast_member::backup::state;
 use holdfast_storage::test_aids::skipped;
 use prost::Message;
@@ -62,7 +62,7 @@ fn recorded_logs_give_the_states_of_etcd() {
     let files: Vec<_> = fs::read_dir(folder).expect("it is committed").flatten().collect();
     assert!(files.len() >= 2, "there are recordings of 3.6 and 3.7");
     for file in files {
-        replay(&Recording::decode(&recorded(&file.path())[..]).expect("it is a recording"));
+        replay(&Recording::decode(&gunzip(&file.path())[..]).expect("it is a recording"));
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use holdfast_core::support::rng::Rng;
 use pb::{KvClient, LeaseClient};
 use tokio::sync::mpsc;
 use tonic::Code;
@@ -12,7 +13,9 @@ use tonic::transport::Channel;
 use crate::api::streams::{Watching, watch};
 use crate::proto::stub::Streaming;
 use crate::proto::{etcdserverpb as pb, v3lockpb as lpb};
-use crate::rig::{Server, delete, get, http_get, put, refused};
+use crate::rig::{
+    Server, delete, get, http_get, poll, put, random_bytes, refused, txn, until_count,
+};
 use crate::security::users::{log_in, populate, with};
 
 const TWO_MORE: &str = "--edge-threads=2";
@@ -31,16 +34,19 @@ async fn channels(server: &Server, count: usize) -> Vec<Channel> {
     channels
 }
 
+async fn watch_on_each(channels: &[Channel], request: pb::WatchCreateRequest) -> Vec<Watching> {
+    let mut watching = Vec::new();
+    for channel in channels {
+        watching.push(Watching::open(channel.clone(), request.clone()).await.0);
+    }
+    watching
+}
+
 /// The running time of each edge thread of a member, in nanoseconds.
 fn worked(server: &Server) -> BTreeMap<String, u64> {
-    let folder = server.layout.data_dir(0).display().to_string();
-    let tasks = std::fs::read_dir("/proc").expect("there is /proc").flatten().filter(|process| {
-        let command = std::fs::read_to_string(process.path().join("cmdline"));
-        command.is_ok_and(|command| command.contains(&folder))
-    });
-    let tasks = tasks.filter_map(|process| std::fs::read_dir(process.path().join("task")).ok());
+    let tasks = std::fs::read_dir(format!("/proc/{}/task", server.pids()[0])).expect("it runs");
     let mut worked = BTreeMap::new();
-    for task in tasks.flatten().flatten() {
+    for task in tasks.flatten() {
         let read = |file| std::fs::read_to_string(task.path().join(file)).unwrap_or_default();
         let (name, ran) = (read("comm"), read("schedstat"));
         if name.starts_with("holdfast-edge") {
@@ -81,10 +87,7 @@ async fn connections_are_spread_over_edges_and_each_reads_the_others_writes() {
     assert_eq!(before.len(), 2, "{before:?}");
     // There are no watchers yet, so a write through one edge thread does not wake the others.
     written_and_read(&channels, 0..30).await;
-    let mut watching = Vec::new();
-    for channel in &channels {
-        watching.push(Watching::open(channel.clone(), watch("a", 0)).await.0);
-    }
+    let mut watching = watch_on_each(&channels, watch("a", 0)).await;
     let expected = written_and_read(&channels, 30..90).await;
     for watching in &mut watching {
         assert_eq!(watching.events(60).await, expected);
@@ -174,17 +177,11 @@ async fn a_compaction_right_after_a_large_deletion_cancels_no_watcher() {
     let channels = channels(&server, 3).await;
     let mut kv = KvClient::new(channels[0].clone());
     for first in (0..KEYS).step_by(128) {
-        let puts = (first..first + 128).map(|number| pb::RequestOp {
-            request: Some(pb::request_op::Request::RequestPut(put(&format!("k{number}"), ""))),
-        });
-        let txn = pb::TxnRequest { success: puts.collect(), ..Default::default() };
-        kv.txn(txn).await.expect("is put");
+        let puts = (first..first + 128).map(|number| put(&format!("k{number}"), ""));
+        kv.txn(txn(puts.map(pb::request_op::Request::RequestPut))).await.expect("is put");
     }
-    let mut watching = Vec::new();
-    for channel in &channels {
-        let all = pb::WatchCreateRequest { range_end: "l".into(), ..watch("k", 0) };
-        watching.push(Watching::open(channel.clone(), all).await.0);
-    }
+    let all = pb::WatchCreateRequest { range_end: "l".into(), ..watch("k", 0) };
+    let mut watching = watch_on_each(&channels, all).await;
     let revision = revision_at(&channels[0]).await + 2;
     let [mut deleter, mut putter] = [0, 0].map(|at| KvClient::new(channels[at].clone()));
     let all = pb::DeleteRangeRequest { range_end: "l".into(), ..delete("k") };
@@ -222,24 +219,16 @@ async fn edges_without_clients_keep_no_reclaimed_files() {
     let (mut kv, folder) = (KvClient::new(first), server.layout.data_dir(0));
     // Space is reclaimed when 256 MiB can no longer be read by any client. The value must be
     // incompressible.
-    let mut rng = holdfast_core::support::rng::Rng::new(1);
-    let value: Vec<u8> = (0..1 << 17).flat_map(|_| rng.next().to_le_bytes()).collect();
-    let large = pb::PutRequest { value: value.into(), ..put("a", "") };
+    let large = pb::PutRequest { value: random_bytes(&mut Rng::new(1), 1 << 20), ..put("a", "") };
     for _ in 0..270 {
         kv.put(large.clone()).await.expect("is put");
     }
-    let until = async |is_reached: fn(u64) -> bool| {
-        let start = Instant::now();
-        while !is_reached(value_bytes(&folder) >> 20) {
-            assert!(start.elapsed() < 3 * PATIENCE, "{} bytes", value_bytes(&folder));
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    until(|mib| mib >= 100).await;
+    let mebibytes = async || value_bytes(&folder) >> 20;
+    poll("the values are in files", &mebibytes, |mib| *mib >= 100).await;
     let deleted = kv.delete_range(delete("a")).await.expect("is deleted").into_inner();
     let revision = deleted.header.unwrap_or_default().revision;
     kv.compact(pb::CompactionRequest { revision, physical: true }).await.expect("is compacted");
-    until(|mib| mib < 20).await;
+    poll("the files are reclaimed", &mebibytes, |mib| *mib < 20).await;
 }
 
 /// Renews a lease once. Returns its TTL. The stream stays open until the sender is dropped.
@@ -277,10 +266,7 @@ async fn leases_locks_and_tokens_are_shared_by_all_edges() {
     let held = lock(1).lock(ask(11)).await.expect("is free").into_inner();
     let mut waiter = lock(2);
     let waiting = tokio::spawn(async move { waiter.lock(ask(13)).await });
-    let mut kv = KvClient::new(channels[0].clone());
-    while kv.range(get("door/d")).await.expect("is read").into_inner().count < 1 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    until_count(&KvClient::new(channels[0].clone()), get("door/d"), 1).await;
     assert!(!waiting.is_finished());
     lock(3).unlock(lpb::UnlockRequest { key: held.key }).await.expect("is unlocked");
     let held = tokio::time::timeout(PATIENCE, waiting).await.expect("in time").expect("no panic");
@@ -311,26 +297,14 @@ async fn leases_locks_and_tokens_are_shared_by_all_edges() {
 async fn all_threads_drain_when_the_member_stops() {
     let mut server = Server::start("edges-stop", &[TWO_MORE]).await;
     let channels = channels(&server, 3).await;
-    let mut watching = Vec::new();
-    for channel in &channels {
-        watching.push(Watching::open(channel.clone(), watch("a", 0)).await.0);
-    }
+    let mut watching = watch_on_each(&channels, watch("a", 0)).await;
     server.terminate();
     for watching in &mut watching {
-        let ended = tokio::time::timeout(PATIENCE, watching.responses.message()).await;
-        let status = ended.expect("in time").expect_err("the stream ends with a status");
-        let said = (status.code(), status.message());
-        assert_eq!(said, (Code::Unavailable, "etcdserver: server stopped"));
+        watching.is_stopped().await;
     }
     drop((watching, channels));
     let start = Instant::now();
-    let ended = loop {
-        if let Some(status) = server.exit_status(0) {
-            break status;
-        }
-        assert!(start.elapsed() < PATIENCE, "it does not end");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    };
+    let ended = server.wait_for_end(0).await.expect("it ends");
     use std::os::unix::process::ExitStatusExt;
     assert_eq!(ended.signal(), Some(15), "{}", server.said());
     assert!(start.elapsed() < Duration::from_secs(5), "it waited for nobody");

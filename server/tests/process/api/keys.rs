@@ -8,7 +8,7 @@ use pb::response_op::Response;
 use tonic::Code;
 
 use crate::proto::etcdserverpb as pb;
-use crate::rig::{Server, delete, get, put, range, refused};
+use crate::rig::{Server, delete, get, put, range, refused, txn};
 
 fn op(request: Request) -> pb::RequestOp {
     pb::RequestOp { request: Some(request) }
@@ -16,13 +16,6 @@ fn op(request: Request) -> pb::RequestOp {
 
 fn compact(revision: i64, physical: bool) -> pb::CompactionRequest {
     pb::CompactionRequest { revision, physical }
-}
-
-pub(crate) fn all<T>(request: T) -> pb::TxnRequest
-where
-    T: IntoIterator<Item = Request>,
-{
-    pb::TxnRequest { success: request.into_iter().map(op).collect(), ..Default::default() }
 }
 
 #[tokio::test]
@@ -105,14 +98,14 @@ async fn invalid_requests_are_refused_with_etcds_messages() {
     refused(kv.put(put("", "1")).await, invalid, empty);
     refused(kv.range(get("")).await, invalid, empty);
     refused(kv.delete_range(delete("")).await, invalid, empty);
-    refused(kv.txn(all([Request::RequestPut(put("", "1"))])).await, invalid, empty);
+    refused(kv.txn(txn([Request::RequestPut(put("", "1"))])).await, invalid, empty);
 
     let many = (0..129).map(|at| Request::RequestPut(put(&format!("k{at}"), "1")));
     let text = "etcdserver: too many operations in txn request";
-    refused(kv.txn(all(many)).await, invalid, text);
+    refused(kv.txn(txn(many)).await, invalid, text);
     let twice = [Request::RequestPut(put("a", "1")), Request::RequestPut(put("a", "2"))];
     let text = "etcdserver: duplicate key given in txn request";
-    refused(kv.txn(all(twice)).await, invalid, text);
+    refused(kv.txn(txn(twice)).await, invalid, text);
     let both = [
         Request::RequestPut(put("b", "1")),
         Request::RequestDeleteRange(pb::DeleteRangeRequest {
@@ -120,7 +113,7 @@ async fn invalid_requests_are_refused_with_etcds_messages() {
             ..delete("a")
         }),
     ];
-    refused(kv.txn(all(both)).await, invalid, text);
+    refused(kv.txn(txn(both)).await, invalid, text);
 
     let backwards = kv.range(range("b", "a")).await.expect("is empty, as with etcd").into_inner();
     assert_eq!((backwards.count, backwards.kvs.len()), (0, 0));
@@ -160,8 +153,7 @@ async fn compaction_discards_old_revisions_permanently() {
     let answer = kv.range(old(4)).await.expect("the compacted revision itself is kept");
     assert_eq!(&answer.into_inner().kvs[0].value[..], b"2");
 
-    server.kill();
-    server.restart().await;
+    server.kill_and_restart().await;
     let mut kv = server.kv().await;
     refused(kv.range(old(3)).await, Code::OutOfRange, text);
     let answer = kv.range(get("a")).await.expect("is read").into_inner();
@@ -180,8 +172,7 @@ async fn oversized_requests_are_refused() {
     let status = kv.put(absurd).await.expect_err("is refused by the transport");
     assert_eq!(status.code(), Code::ResourceExhausted, "{status:?}");
     assert!(status.message().contains("received message larger than max"), "{status:?}");
-    let answer = server.kv().await.range(range("\0", "\0")).await.expect("is read");
-    assert_eq!(answer.into_inner().count, 0, "no trace");
+    assert_eq!(server.read(range("\0", "\0")).await.count, 0, "no trace");
 }
 
 /// A key of 1 MiB that ends with `last`.
@@ -216,8 +207,7 @@ async fn keys_that_share_all_but_the_last_of_a_mebibyte_are_told_apart() {
     }
     long_keys_are_told_apart(&mut kv).await;
     server.says("saved snapshot").await;
-    server.kill();
-    server.restart().await;
+    server.kill_and_restart().await;
     let mut kv = server.kv().await;
     long_keys_are_told_apart(&mut kv).await;
     let request = pb::DeleteRangeRequest { key: long(b'a'), ..Default::default() };

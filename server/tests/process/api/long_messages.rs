@@ -1,18 +1,14 @@
 //! Tests that answers and revisions of many times the memory budget arrive whole, and cost no memory.
 
-use std::time::Duration;
-
 use serde_json::json;
-use tokio::sync::mpsc;
 use tonic::Code;
-use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 
 use super::memory::peak;
+use super::streams::{Watching, watch};
 use crate::http::web::post;
 use crate::proto::etcdserverpb as pb;
-use crate::proto::stub::Streaming;
-use crate::rig::{Server, delete, put, range};
+use crate::rig::{Server, delete, put, range, txn};
 
 const KEYS: usize = 1500;
 const VALUE_BYTES: usize = 64 << 10;
@@ -25,12 +21,6 @@ struct Filled {
     server: Server,
     channel: Channel,
     before: u64,
-}
-
-/// A connection whose calls have no deadline.
-async fn connect(server: &Server) -> Channel {
-    let endpoint = Endpoint::from_shared(server.layout.client_url(0)).expect("it is a URL");
-    endpoint.connect().await.expect("it listens")
 }
 
 fn key(number: usize) -> String {
@@ -72,7 +62,7 @@ impl Filled {
     async fn start(name: &str) -> Filled {
         let server =
             Server::start(name, &["--memory-bytes=32MiB", "--election-timeout=20000"]).await;
-        let channel = connect(&server).await;
+        let channel = server.endpoint().connect().await.expect("it listens");
         let mut filled = Filled { server, channel, before: 0 };
         for number in 0..KEYS {
             filled.kv().put(put(&key(number), &value(number))).await.expect("is put");
@@ -85,42 +75,16 @@ impl Filled {
         pb::KvClient::new(self.channel.clone())
     }
 
-    async fn watch(&self, fragment: bool) -> Watch {
-        let (key, range_end) = ("k/".into(), "k0".into());
-        let create = pb::WatchCreateRequest {
-            key,
-            range_end,
-            prev_kv: true,
-            fragment,
-            ..Default::default()
-        };
-        let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
-        let (requests, sent) = mpsc::channel(1);
-        requests.send(pb::WatchRequest { request_union }).await.expect("there is room");
+    async fn watch(&self, fragment: bool) -> Watching {
+        let all = pb::WatchCreateRequest { range_end: "k0".into(), ..watch("k/", 0) };
         // An unread stream must not use up the flow-control window of another stream.
-
-        let mut client = pb::WatchClient::new(connect(&self.server).await);
-        let responses = client.watch(ReceiverStream::new(sent)).await.expect("opens").into_inner();
-        let mut watch = Watch { _requests: requests, responses };
-        assert!(watch.next().await.created);
-        watch
+        let channel = self.server.endpoint().connect().await.expect("it listens");
+        Watching::open(channel, pb::WatchCreateRequest { prev_kv: true, fragment, ..all }).await.0
     }
 
     fn check_memory(&self) {
         let grown = peak(&self.server) - self.before;
         assert!(grown < GROWTH_MAX, "the member has grown by {grown} bytes");
-    }
-}
-
-struct Watch {
-    _requests: mpsc::Sender<pb::WatchRequest>,
-    responses: Streaming<pb::WatchResponse>,
-}
-
-impl Watch {
-    async fn next(&mut self) -> pb::WatchResponse {
-        let message = tokio::time::timeout(Duration::from_secs(60), self.responses.message()).await;
-        message.expect("in time").expect("no error").expect("the stream goes on")
     }
 }
 
@@ -145,9 +109,7 @@ async fn lists_and_transactions_of_three_times_the_budget_arrive_whole() {
     let rest = pb::DeleteRangeRequest { key: key(100).into(), prev_kv: true, ..delete_all() };
     let old = Request::RequestRange(pb::RangeRequest { revision, ..all() });
     let ops = (0..100).map(replace).chain([Request::RequestDeleteRange(rest), old]);
-    let success = ops.map(|request| pb::RequestOp { request: Some(request) }).collect();
-    let done = kv.txn(pb::TxnRequest { success, ..Default::default() }).await.expect("is done");
-    let responses = done.into_inner().responses;
+    let responses = kv.txn(txn(ops)).await.expect("is done").into_inner().responses;
     assert_eq!(responses.len(), 102);
     for (number, op) in responses.into_iter().enumerate() {
         match op.response.expect("it has one") {

@@ -15,7 +15,7 @@ use tonic::{Code, Status};
 
 use super::streams::Watching;
 use crate::proto::etcdserverpb as pb;
-use crate::rig::{Server, ctl, get, http_get, put, range, refused};
+use crate::rig::{Server, ctl, get, http_get, put, range, refused, txn};
 
 /// Number of lists that are requested at the same time.
 const LISTS: usize = 48;
@@ -144,10 +144,7 @@ async fn a_store_of_twice_the_budget_is_read_within_the_budget() {
 
 /// The peak memory of the member's process, in bytes.
 pub(super) fn peak(server: &Server) -> u64 {
-    let process = server.pids()[0];
-    let status = std::fs::read_to_string(format!("/proc/{process}/status")).expect("it exists");
-    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"));
-    line.and_then(|kib| kib.trim().parse::<u64>().ok()).expect("Linux measures it") << 10
+    server.process_status("VmHWM") << 10
 }
 
 /// Sends `count` puts, `together` of them at a time. Each must succeed.
@@ -158,8 +155,7 @@ async fn load(
     put: impl Fn(usize) -> pb::PutRequest,
 ) {
     // The member may hold a put for 45 s, and the usual client gives up after 6 s.
-    let endpoint = Endpoint::from_shared(server.layout.client_url(0)).expect("it is a URL");
-    let endpoint = endpoint.timeout(Duration::from_secs(60));
+    let endpoint = server.endpoint().timeout(Duration::from_secs(60));
     let kv = pb::KvClient::new(endpoint.connect().await.expect("it listens"));
     let mut sent = JoinSet::new();
     for number in 0..count {
@@ -185,8 +181,7 @@ async fn writers_wait_for_checkpoints_and_stay_within_the_budget() {
     load(&server, 300, 300, keep).await;
     assert!(peak(&server) <= BUDGET, "{} bytes for puts that keep a value", peak(&server));
 
-    server.kill();
-    server.restart().await;
+    server.kill_and_restart().await;
     let kept = server.kv().await.range(get("kept")).await.expect("is read").into_inner();
     assert!(kept.kvs[0].version == 301 && kept.kvs[0].value == value.as_bytes());
     load(&server, 32, 2400, |number| put(&format!("bulk/{number}"), &value[..128 << 10])).await;
@@ -214,9 +209,7 @@ async fn a_flood_of_large_puts_waits_and_is_not_refused() {
     let server = Server::start("flood", &[&budget, "--metrics-key-names"]).await;
     let (mut flood, value) = (JoinSet::new(), "v".repeat(1_000_000));
     // The usual channel gives each call 6 s, and the last put of the flood may wait longer.
-    let endpoint = Endpoint::from_shared(server.layout.client_url(0));
-    let mut kv =
-        pb::KvClient::new(endpoint.expect("it is a URL").connect().await.expect("it listens"));
+    let mut kv = pb::KvClient::new(server.endpoint().connect().await.expect("it listens"));
     for number in 0..200 {
         let (mut kv, put) = (kv.clone(), put(&format!("/registry/events/{}", number % 4), &value));
         flood.spawn(async move { kv.put(put).await.map(drop) });
@@ -244,8 +237,7 @@ async fn a_flood_of_large_puts_waits_and_is_not_refused() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_burst_of_puts_that_fit_their_windows_is_not_refused() {
     let server = Server::start("burst", &["--memory-bytes=536870912"]).await;
-    let endpoint = Endpoint::from_shared(server.layout.client_url(0));
-    let kv = pb::KvClient::new(endpoint.expect("it is a URL").connect().await.expect("it listens"));
+    let kv = pb::KvClient::new(server.endpoint().connect().await.expect("it listens"));
     let (mut burst, value) = (JoinSet::new(), "v".repeat(60_000));
     for number in 0..3_000 {
         let (mut kv, put) = (kv.clone(), put(&format!("key-{}", number % 100), &value));
@@ -260,8 +252,7 @@ async fn a_burst_of_puts_that_fit_their_windows_is_not_refused() {
 async fn without_quorum(name: &str) -> (Server, Channel) {
     let flags = ["--memory-bytes=67108864", "--election-timeout=50000"];
     let server = Server::start(name, &flags).await;
-    let endpoint = Endpoint::from_shared(server.layout.client_url(0)).expect("it is a URL");
-    let endpoint = endpoint.initial_connection_window_size(8 << 20);
+    let endpoint = server.endpoint().initial_connection_window_size(8 << 20);
     let channel = endpoint.connect().await.expect("it listens");
     // Use the member's own client port: no peer answers there, and no other test uses it.
     let absent = server.layout.client_url(0);
@@ -314,15 +305,10 @@ async fn waiting_reads_with_long_keys_are_limited_by_their_total_bytes() {
 async fn many_transactions_with_large_answers_on_one_connection_are_all_served() {
     let flags = ["--memory-bytes=67108864", "--answer-memory-bytes=1048576"];
     let server = Server::start("backlog-and-answers", &flags).await;
-    let endpoint = Endpoint::from_shared(server.layout.client_url(0)).expect("it is a URL");
-    let endpoint = endpoint.initial_connection_window_size(64 << 10);
+    let endpoint = server.endpoint().initial_connection_window_size(64 << 10);
     let mut kv = pb::KvClient::new(endpoint.connect().await.expect("it listens"));
     kv.put(put("a", &"v".repeat(80_000))).await.expect("is put");
-    let read = |key: &str| pb::RequestOp {
-        request: Some(pb::request_op::Request::RequestRange(get(key))),
-    };
-    let success = vec![read("a"), read(&"k".repeat(15_000))];
-    let txn = pb::TxnRequest { success, ..Default::default() };
+    let txn = txn([get("a"), get(&"k".repeat(15_000))].map(pb::request_op::Request::RequestRange));
     let mut calls = JoinSet::new();
     for _ in 0..600 {
         let (mut kv, txn) = (kv.clone(), txn.clone());

@@ -10,7 +10,7 @@ use tonic::{Code, Status};
 
 use crate::proto::stub::Streaming;
 use crate::proto::{etcdserverpb as pb, v3electionpb as epb, v3lockpb as lpb};
-use crate::rig::{Server, delete, get, put, range, refused};
+use crate::rig::{Server, delete, get, next_message, put, range, refused, until_count};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -39,6 +39,14 @@ async fn fill(kv: &mut KvClient) -> (usize, Status) {
         }
     }
     panic!("nothing is refused");
+}
+
+/// Deletes the keys of [`fill`], and compacts them.
+async fn make_room(kv: &mut KvClient) {
+    let all = pb::DeleteRangeRequest { range_end: "fill0".into(), ..delete("fill/") };
+    let deleted = kv.delete_range(all).await.expect("deletes pass").into_inner();
+    let revision = deleted.header.expect("has one").revision;
+    kv.compact(pb::CompactionRequest { revision, physical: true }).await.expect("passes");
 }
 
 async fn until_put(kv: &mut KvClient) {
@@ -72,10 +80,7 @@ async fn a_full_member_refuses_puts_and_clears_its_alarm_when_there_is_room() {
     let grant = pb::LeaseGrantRequest { ttl: 60, id: 0 };
     refused(lease.lease_grant(grant).await, Code::ResourceExhausted, NO_SPACE);
     kv.range(range("fill/", "fill0")).await.expect("reads pass");
-    let all = pb::DeleteRangeRequest { range_end: "fill0".into(), ..delete("fill/") };
-    let deleted = kv.delete_range(all).await.expect("deletes pass").into_inner();
-    let revision = deleted.header.expect("has one").revision;
-    kv.compact(pb::CompactionRequest { revision, physical: true }).await.expect("passes");
+    make_room(&mut kv).await;
     until_put(&mut kv).await;
     assert_eq!(alarm(&mut client, AlarmAction::Get, 0).await, []);
 }
@@ -87,10 +92,7 @@ async fn a_sticky_alarm_stays_until_the_operator_clears_it() {
     let server = Server::start("sticky", &flags).await;
     let (mut kv, mut client) = (server.kv().await, maintenance(&server).await);
     fill(&mut kv).await;
-    let all = pb::DeleteRangeRequest { range_end: "fill0".into(), ..delete("fill/") };
-    let deleted = kv.delete_range(all).await.expect("deletes pass").into_inner();
-    let revision = deleted.header.expect("has one").revision;
-    kv.compact(pb::CompactionRequest { revision, physical: true }).await.expect("passes");
+    make_room(&mut kv).await;
     tokio::time::sleep(Duration::from_millis(1500)).await;
     refused(kv.put(put("a", "1")).await, Code::ResourceExhausted, NO_SPACE);
     let alarms = alarm(&mut client, AlarmAction::Get, 0).await;
@@ -291,27 +293,19 @@ async fn a_lock_passes_from_its_holder_to_the_next_waiter() {
         tokio::spawn(async move { locks.lock(ask(lease)).await })
     };
     let second = waiting(two);
-    while kv.range(range("door/", "door0")).await.expect("is read").into_inner().count < 2 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    until_count(&kv, range("door/", "door0"), 2).await;
     let third = waiting(three);
-    while kv.range(range("door/", "door0")).await.expect("is read").into_inner().count < 3 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    until_count(&kv, range("door/", "door0"), 3).await;
     assert!(!second.is_finished() && !third.is_finished());
     // A client that stops waiting leaves no key behind.
     third.abort();
-    while kv.range(range("door/", "door0")).await.expect("is read").into_inner().count > 2 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    until_count(&kv, range("door/", "door0"), 2).await;
     locks.unlock(lpb::UnlockRequest { key: held.key }).await.expect("is unlocked");
     let held = tokio::time::timeout(PATIENCE, second).await.expect("in time").expect("no panic");
     assert_eq!(&held.expect("is its turn").into_inner().key[..], b"door/2");
     // If a waiting client's key is deleted, its session counts as expired.
     let fourth = waiting(one);
-    while kv.range(get("door/1a")).await.expect("is read").into_inner().count < 1 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    until_count(&kv, get("door/1a"), 1).await;
     kv.delete_range(delete("door/1a")).await.expect("is deleted");
     kv.delete_range(delete("door/2")).await.expect("is deleted");
     let lost = tokio::time::timeout(PATIENCE, fourth).await.expect("in time").expect("no panic");
@@ -327,7 +321,7 @@ async fn a_lock_passes_from_its_holder_to_the_next_waiter() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn an_election_is_won_proclaimed_observed_and_resigned() {
     let server = Server::start("election", &[]).await;
-    let mut kv = server.kv().await;
+    let kv = server.kv().await;
     let mut client = epb::ElectionClient::new(server.channel().await);
     let name = || epb::LeaderRequest { name: "post".into() };
     refused(client.leader(name()).await, Code::Unknown, "election: no leader");
@@ -353,9 +347,7 @@ async fn an_election_is_won_proclaimed_observed_and_resigned() {
     assert_eq!(&now.kv.expect("is there").value[..], b"b");
     let mut other = client.clone();
     let second = tokio::spawn(async move { other.campaign(ask(two, "z")).await });
-    while kv.range(get("post/2")).await.expect("is read").into_inner().count < 1 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    until_count(&kv, get("post/2"), 1).await;
     let proclaim =
         |leader, value: &str| epb::ProclaimRequest { leader, value: value.to_owned().into() };
     client.proclaim(proclaim(Some(leader.clone()), "c")).await.expect("leads");
@@ -386,8 +378,7 @@ async fn observe(mut client: epb::ElectionClient) -> Vec<String> {
     let mut stream = client.observe(request).await.expect("opens").into_inner();
     let mut values: Vec<String> = Vec::new();
     while values.last().is_none_or(|last| last != "z") {
-        let told = stream.message().await.expect("goes on").expect("goes on");
-        let kv = told.kv.expect("is there");
+        let kv = next_message(&mut stream).await.kv.expect("is there");
         values.push(String::from_utf8_lossy(&kv.value).into_owned());
     }
     values

@@ -12,7 +12,7 @@ use tonic::{Code, Request};
 use crate::proto::mvccpb::event::EventType;
 use crate::proto::stub::Streaming;
 use crate::proto::{etcdserverpb as pb, health as hpb};
-use crate::rig::{Server, delete, get, put, range, refused};
+use crate::rig::{Server, delete, get, next_message, put, range, read, refused, within};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -38,9 +38,7 @@ impl Watching {
         call: fn(ReceiverStream<pb::WatchRequest>) -> Request<ReceiverStream<pb::WatchRequest>>,
     ) -> (Watching, pb::WatchResponse) {
         let (requests, receiver) = mpsc::channel(16);
-        let request = Some(RequestUnion::CreateRequest(request));
-        let request = pb::WatchRequest { request_union: request };
-        requests.send(request).await.expect("there is room");
+        requests.send(create(request)).await.expect("there is room");
         let stream = WatchClient::new(channel).watch(call(ReceiverStream::new(receiver))).await;
         let mut watching = Watching { requests, responses: stream.expect("opens").into_inner() };
         let created = watching.next().await;
@@ -60,9 +58,15 @@ impl Watching {
         response
     }
 
-    async fn next(&mut self) -> pb::WatchResponse {
-        let message = tokio::time::timeout(PATIENCE, self.responses.message()).await;
-        message.expect("in time").expect("no error").expect("the stream goes on")
+    pub(crate) async fn next(&mut self) -> pb::WatchResponse {
+        let message = next_message(&mut self.responses);
+        tokio::time::timeout(Duration::from_secs(60), message).await.expect("in time")
+    }
+
+    /// Waits for the status with which a stopping member ends the stream.
+    pub(crate) async fn is_stopped(&mut self) {
+        let ended = tokio::time::timeout(PATIENCE, self.responses.message()).await;
+        refused(ended.expect("in time"), Code::Unavailable, "etcdserver: server stopped");
     }
 
     /// The next events, as revision, kind, key, value and previous value.
@@ -83,6 +87,10 @@ impl Watching {
         }
         events
     }
+}
+
+pub(crate) fn create(watch: pb::WatchCreateRequest) -> pb::WatchRequest {
+    pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(watch)) }
 }
 
 pub(crate) fn watch(key: &str, start_revision: i64) -> pb::WatchCreateRequest {
@@ -190,15 +198,8 @@ async fn a_lease_keeps_its_keys_for_as_long_as_it_is_kept_alive() {
     let answer = stream.message().await.expect("no error").expect("goes on");
     assert_eq!((answer.id, answer.ttl), (99, 0), "there is no such lease");
 
-    let kept = Instant::now();
-    let found = async |kv: &mut pb::KvClient| {
-        kv.range(get("leased")).await.expect("is read").into_inner().count
-    };
-    assert_eq!(found(&mut kv).await, 1);
-    while found(&mut kv).await == 1 {
-        assert!(kept.elapsed() < PATIENCE, "the lease does not end");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    assert_eq!(read(&kv, get("leased")).await.count, 1);
+    within(PATIENCE, "the lease ends", async || read(&kv, get("leased")).await.count == 0).await;
     let text = "etcdserver: requested lease not found";
     let revoke = pb::LeaseRevokeRequest { id: 7 };
     refused(lease.lease_revoke(revoke).await, Code::NotFound, text);
@@ -300,18 +301,9 @@ async fn a_stopping_member_notifies_its_watchers() {
         // The health watch of an unknown service gets no NOT_SERVING message.
         assert_eq!(stream.message().await.expect_err("ends").code(), Code::Unavailable);
     }
-    let ended = tokio::time::timeout(PATIENCE, watching.responses.message()).await;
-    let status = ended.expect("in time").expect_err("the stream ends with a status");
-    assert_eq!(
-        (status.code(), status.message()),
-        (Code::Unavailable, "etcdserver: server stopped")
-    );
+    watching.is_stopped().await;
     drop(watching);
-    let start = Instant::now();
-    while server.exit_status(0).is_none() {
-        assert!(start.elapsed() < PATIENCE, "it does not end");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    within(PATIENCE, "it ends", async || server.exit_status(0).is_some()).await;
 }
 
 #[tokio::test]
@@ -323,21 +315,14 @@ async fn one_revision_of_many_mebibytes_reaches_a_watcher_whole() {
     for at in 0..24 {
         kv.put(put(&format!("a{at:02}"), &value)).await.expect("is put");
     }
-    let channel = server.channel().await;
     let request = pb::WatchCreateRequest { prev_kv: true, range_end: "b".into(), ..watch("a", 26) };
-    let client = WatchClient::new(channel);
-    let (requests, receiver) = mpsc::channel(1);
-    let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(request)) };
-    requests.send(request).await.expect("there is room");
-    let opened = client.clone().watch(ReceiverStream::new(receiver)).await;
-    let mut responses = opened.expect("opens").into_inner();
-    let all =
-        pb::DeleteRangeRequest { key: "a".into(), range_end: "b".into(), ..Default::default() };
+    let (mut watching, created) = Watching::open(server.channel().await, request).await;
+    assert!(!created.canceled, "{}", created.cancel_reason);
+    let all = pb::DeleteRangeRequest { range_end: "b".into(), ..delete("a") };
     kv.delete_range(all).await.expect("are removed");
     let mut events = 0;
     while events < 24 {
-        let message = tokio::time::timeout(PATIENCE, responses.message()).await;
-        let response = message.expect("in time").expect("no error").expect("the stream goes on");
+        let response = watching.next().await;
         assert!(!response.canceled, "{}", response.cancel_reason);
         let whole = |event: &crate::proto::mvccpb::Event| {
             event.prev_kv.as_ref().is_some_and(|pair| pair.value.len() == 1 << 20)

@@ -5,12 +5,15 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use holdfast_archive::time::Time;
+use queue::Place;
 use serde_json::Value;
 
-use crate::rig::{Server, ctl, has_all, http_get, revision, run, scratch, util};
+use crate::rig::{
+    Server, blocking_poll, ctl, has_all, http_get, revision, run, scratch, util, util_fails,
+};
 
 mod forced;
 mod founding;
@@ -26,27 +29,18 @@ fn all_keys(server: &Server, flags: &[&str]) -> Value {
 }
 
 fn await_revision(from: &[&str], revision: i64) {
-    let (start, wanted) = (Instant::now(), format!(" to {revision}, from "));
-    loop {
+    let wanted = format!(" to {revision}, from ");
+    blocking_poll(&format!("the archive has revision {revision}"), || {
         let (_, listed) = run("util", &[&["snapshot", "list"], from].concat());
-        if listed.contains(&wanted) {
-            return;
-        }
-        assert!(start.elapsed() < Duration::from_secs(30), "no{wanted}{listed}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+        (listed.contains(&wanted), listed)
+    });
 }
 
 pub(super) fn await_status(server: &Server, is_wanted: impl Fn(&str) -> bool) {
-    let start = Instant::now();
-    loop {
+    blocking_poll("the status changes", || {
         let status = ctl(server, &["endpoint", "status"]);
-        if is_wanted(&status) {
-            return;
-        }
-        assert!(start.elapsed() < Duration::from_secs(45), "{status}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+        (is_wanted(&status), status)
+    });
 }
 
 /// The output of a command of `util snapshot` with `-w json`.
@@ -79,8 +73,7 @@ async fn every_revision_can_be_restored() {
     await_revision(&from, 3);
     let page = http_get(server.layout.ports[0].0, "/metrics");
     has_all(&page, &["\nholdfast_archive_lag_seconds ", "\nholdfast_archive_gaps_total 0\n"]);
-    server.kill();
-    server.restart().await;
+    server.kill_and_restart().await;
     ctl(&server, &["put", "a", "2"]);
     ctl(&server, &["del", "b"]);
     await_revision(&from, 5);
@@ -106,21 +99,13 @@ async fn every_revision_can_be_restored() {
     let newest = restored("archive-newest", &from, &[]).await;
     assert_eq!(all_keys(&newest, &[]), all_keys(&server, &[]));
 
-    let proof = util(&[
-        "snapshot",
-        "verify",
-        "--from",
-        &url,
-        "--work-dir",
-        &place.path().to_string_lossy(),
-    ]);
+    let work = place.path().to_string_lossy();
+    let proof = util(&["snapshot", "verify", "--from", &url, "--work-dir", &work]);
     assert!(proof.contains("whole, up to revision 6"), "{proof}");
     assert_eq!(fs::read_dir(place.path()).expect("it is there").count(), 1, "nothing else is left");
     let unused = format!("--data-dir={}", place.path().join("unused").display());
-    let (succeeded, refused) =
-        run("util", &["snapshot", "restore", "--from", &url, "--to-revision=99", &unused]);
-    assert!(!succeeded && refused.contains("ends with revision 6"), "{refused}");
-    assert!(refused.contains("It has revisions "), "{refused}");
+    let restore = ["snapshot", "restore", "--from", &url, "--to-revision=99", &unused];
+    has_all(&util_fails(&restore, "ends with revision 6"), &["It has revisions "]);
 }
 
 /// The current time. Sleeps before and after it, so that no write has the same time.
@@ -132,26 +117,22 @@ fn moment() -> String {
 }
 
 #[tokio::test]
-#[expect(clippy::disallowed_methods, reason = "no power fails here")]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn entries_keep_their_times_when_they_are_archived_after_a_restart() {
-    let place = scratch("archive-times");
-    let (url, away) = (place.path().join("objects"), place.path().join("away"));
-    let from = ["--from", &url.to_string_lossy()];
+    let place = Place::new("archive-times");
+    let from = ["--from", &place.url];
     let mut server = Server::start("archive-dated", &["--archive-url", from[1]]).await;
     ctl(&server, &["put", "a", "1"]);
     await_revision(&from, 2);
-    fs::rename(&url, &away).expect("it is ours");
-    fs::write(&url, "no directory").expect("is written");
+    place.leave();
     let before = moment();
     ctl(&server, &["put", "a", "2"]);
     let after = moment();
     ctl(&server, &["put", "a", "3"]);
     server.kill();
-    fs::remove_file(&url).expect("it is ours");
-    fs::rename(&away, &url).expect("it is ours");
+    place.come_back();
     let restore = |name: &str, moment: &[&str]| {
-        let folder = place.path().join(name).to_string_lossy().into_owned();
+        let folder = place.scratch.path().join(name).to_string_lossy().into_owned();
         run("util", &[&["snapshot", "restore", "--data-dir", &folder], &from[..], moment].concat())
     };
     let (succeeded, refused) = restore("past-the-end", &["--to-time", &after]);
@@ -184,13 +165,8 @@ async fn a_restored_cluster_goes_on_with_its_archive() {
     }
     await_revision(&["--from", &url], 4);
     server.stop().await;
-    let arguments = server.layout.arguments(0);
-    let kept = ["--name", "--data-dir", "--initial-cluster", "--initial-cluster-token"];
-    let kept = |flag: &str| kept.contains(&flag) || flag == "--initial-advertise-peer-urls";
-    let flags = arguments.chunks(2).filter(|pair| kept(&pair[0])).flatten().map(String::as_str);
-    let restore = ["snapshot", "restore", "--from", &url, "--to-revision", "2"];
     fs::remove_dir_all(server.layout.data_dir(0)).expect("it is ours");
-    util(&restore.iter().copied().chain(flags).collect::<Vec<_>>());
+    server.restore_as_founder(0, &["--from", &url, "--to-revision", "2"]);
     server.restart().await;
     server.says("writes another timeline of the archive").await;
     let first = revision(&server);
@@ -250,8 +226,7 @@ async fn an_encrypted_archive_needs_its_key() {
             assert!(!content.windows(12).any(|part| part == b"confidential"));
         }
     }
-    let (succeeded, refused) = run("util", &["snapshot", "verify", "--from", &url]);
-    assert!(!succeeded && refused.contains("--archive-keys"), "{refused}");
+    util_fails(&["snapshot", "verify", "--from", &url], "--archive-keys");
     let from = ["--from", &url, "--archive-keys", &key];
     let new = restored("archive-opened", &from, &[]).await;
     assert_eq!(ctl(&new, &["get", "a"]), "a\nconfidential\n");

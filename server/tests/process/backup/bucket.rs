@@ -3,7 +3,6 @@
 
 use std::io::{self, Write};
 use std::net::TcpStream;
-use std::process::Command;
 use std::sync::Arc;
 
 use holdfast_jepsen::harness::Folder;
@@ -12,15 +11,14 @@ use holdfast_tls::suites::Protocol;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
-use crate::rig::{Server, binary, ctl, has_all, scratch};
+use crate::rig::{Server, ctl, has_all, holdfast, scratch};
 
 /// The error that a tool prints when it has reached the bucket and found it empty.
 const REACHED: &str = "no archive found";
 
 /// Runs `util snapshot list`, which must fail. Returns its error output.
 fn list(endpoint: &str, changes: &[(&str, &str)]) -> String {
-    let mut command = Command::new(binary());
-    command.args(["util", "snapshot", "list", "--from", "s3://bucket/a"]);
+    let mut command = holdfast(&["util", "snapshot", "list", "--from", "s3://bucket/a"]);
     let output = command.env_clear().envs(mock_s3::variables(endpoint, changes)).output();
     let output = output.expect("the binary runs");
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -91,8 +89,7 @@ fn whitespace_around_a_variable_is_trimmed_and_an_invalid_variable_is_named() {
 async fn a_wrong_variable_refuses_each_start_and_a_failing_bucket_only_the_first() {
     let mut server = Server::prepare("bucket", &["--archive-url=s3://bucket/a"]);
     let start = |server: &mut Server, endpoint: &str, changes: &[(&str, &str)]| {
-        let mut command = Command::new(binary());
-        command.args(server.layout.arguments(0));
+        let mut command = server.command(0);
         server.start_as(0, command.env_clear().envs(mock_s3::variables(endpoint, changes)));
     };
     let read_only = mock_s3::serve(|head, stream| match head.starts_with("GET") {

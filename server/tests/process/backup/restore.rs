@@ -2,13 +2,12 @@
 //! revisions, leases and users.
 
 use std::fs;
-use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
+use holdfast_jepsen::harness::gunzip;
 use serde_json::Value;
 
-use crate::rig::{Cluster, Server, ctl, run, util};
+use crate::rig::{Cluster, Server, blocking_poll, ctl, run, util};
 
 /// A member's answer about its keys, without the member's id.
 fn keys(server: &Server, args: &[&str]) -> Value {
@@ -37,10 +36,7 @@ fn restored(name: &str, snapshot: &Path, flags: &[&str]) -> (Server, String) {
 }
 
 fn unpacked(server: &Server, fixture: &str) -> PathBuf {
-    let packed = fs::File::open(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(fixture));
-    let mut bytes = Vec::new();
-    let mut unpack = flate2::read::GzDecoder::new(packed.expect("the fixture is there"));
-    unpack.read_to_end(&mut bytes).expect("the fixture is whole");
+    let bytes = gunzip(&Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(fixture));
     let file = server.layout.data_dir(0).with_extension("db");
     fs::write(&file, bytes).expect("is written");
     file
@@ -86,8 +82,7 @@ async fn a_restored_member_goes_on_where_the_snapshot_was_made() {
     assert_eq!(ctl(&new, &["lease", "list"]), leases);
     ctl(&new, &["lease", "revoke", &lease]);
     assert_eq!(keys(&new, &[])["header"], 8);
-    new.kill();
-    new.restart().await;
+    new.kill_and_restart().await;
     assert_eq!(keys(&new, &[])["header"], 8);
 
     let data_dir = new.layout.data_dir(0).to_string_lossy().into_owned();
@@ -159,20 +154,12 @@ async fn three_restored_members_form_a_cluster() {
 
     let mut cluster = Cluster::prepare("restore-three", 3);
     for at in 0..3 {
-        let identity = cluster.identity(at);
-        let mut flags = vec!["snapshot", "restore", &snapshot, "--bump-revision=1000"];
-        flags.push("--mark-compacted");
-        flags.extend(identity.iter().map(String::as_str));
-        util(&flags);
+        cluster.restore_as_founder(at, &[&snapshot, "--bump-revision=1000", "--mark-compacted"]);
         cluster.start(at);
     }
     let urls = [0, 1, 2].map(|at| cluster.client_url(at)).join(",");
     let ask = |args: &[&str]| run("ctl", &[&["--endpoints", &urls], args].concat());
-    let start = Instant::now();
-    while !ask(&["put", "d", "1"]).0 {
-        let said = cluster.log_excerpt(0);
-        assert!(start.elapsed() < Duration::from_secs(30), "no member leads: {said}");
-    }
+    blocking_poll("a member leads", || ask(&["put", "d", "1"]));
     let hashes = ask(&["endpoint", "hashkv", "-w", "json"]).1;
     let hashes: Value = serde_json::from_str(&hashes).expect("it is JSON");
     let of = |at: usize| &hashes[at]["HashKV"];

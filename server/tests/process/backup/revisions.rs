@@ -58,8 +58,7 @@ async fn each_restore_begins_above_all_earlier_histories_and_keeps_the_old_revis
     let first = revision(&server);
     assert!((1_000_000_000..10_i64.pow(14)).contains(&first), "{first}");
     assert_skips(&server, first);
-    server.kill();
-    server.restart().await;
+    server.kill_and_restart().await;
     assert_eq!(revision(&server), first, "a restart raises nothing");
 
     // No key has the newest revision of this snapshot.

@@ -5,11 +5,12 @@ use std::process::Command;
 
 use holdfast_host::discovery::clients::endpoints;
 use holdfast_host::discovery::dns::{NAME_SERVER, Resolver};
-use pb::{AuthClient, ClusterClient, KvClient};
+use pb::{ClusterClient, KvClient};
 
 use crate::proto::etcdserverpb as pb;
 use crate::rig::name_server::NameServer;
-use crate::rig::{Cluster, Server, binary, ctl, has_all, put};
+use crate::rig::{Cluster, Server, binary, ctl, ctl_lines, has_all, put};
+use crate::security::users::log_in;
 
 #[tokio::test]
 async fn srv_records_of_a_domain_give_the_client_endpoints() {
@@ -123,11 +124,8 @@ async fn members_find_each_other_through_another_cluster() {
 async fn a_configuration_file_gives_the_auth_token_for_the_discovery_cluster() {
     let service = Server::start("registry-users", &["--bcrypt-cost=4"]).await;
     ctl(&service, &["put", "/_etcd/registry/abc/_config/size", "1"]);
-    ctl(&service, &["user", "add", "root:pw"]);
-    ctl(&service, &["auth", "enable"]);
-    let login = pb::AuthenticateRequest { name: "root".into(), password: "pw".into() };
-    let answer = AuthClient::new(service.channel().await).authenticate(login).await;
-    let token = answer.expect("the password is right").into_inner().token;
+    ctl_lines(&service, &["user add root:pw", "auth enable"]);
+    let token = log_in(&service.channel().await, "root", "pw").await.expect("the right password");
     let mut cluster = Cluster::prepare("by-token", 1);
     let (client, peer) = (cluster.client_url(0), cluster.peer_url(0));
     let settings = serde_json::json!({

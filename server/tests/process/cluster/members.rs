@@ -4,15 +4,15 @@
 //! These tests cover what only processes show: joining, leaving, the return of a member that must
 //! not return, and `--force-new-cluster`.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use pb::{ClusterClient, KvClient, MaintenanceClient};
+use pb::{ClusterClient, MaintenanceClient};
 use tonic::{Code, Request};
 
 use crate::api::streams::{Watching, watch};
 use crate::proto::stub::Streaming;
 use crate::proto::{etcdserverpb as pb, health as hpb, v3electionpb as epb};
-use crate::rig::{Cluster, get, has_all, http_get, put, run};
+use crate::rig::{Cluster, blocking_poll, get, has_all, poll, put, run, until, until_page};
 use crate::telemetry::metrics;
 
 mod forced;
@@ -45,16 +45,13 @@ impl Cluster {
     }
 
     pub(crate) async fn put(&self, at: usize, key: &str) {
-        let mut kv = KvClient::new(self.channel(at).await);
-        let start = Instant::now();
-        while let Err(status) = kv.put(put(key, "v")).await {
-            assert!(start.elapsed() < PATIENCE, "no put: {status}");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        let mut kv = self.kv(at).await;
+        let put = async || kv.put(put(key, "v")).await.err();
+        poll(&format!("{key:?} is put"), put, Option::is_none).await;
     }
 
     async fn has(&self, at: usize, key: &str) -> bool {
-        let mut kv = KvClient::new(self.channel(at).await);
+        let mut kv = self.kv(at).await;
         let request = pb::RangeRequest { serializable: true, ..get(key) };
         kv.range(request).await.is_ok_and(|answer| answer.into_inner().count == 1)
     }
@@ -65,23 +62,17 @@ impl Cluster {
         cluster.member_list(request).await.expect("it lists").into_inner().members
     }
 
-    async fn id(&self, at: usize) -> u64 {
+    async fn status(&self, at: usize) -> pb::StatusResponse {
         let mut maintenance = MaintenanceClient::new(self.channel(at).await);
-        let status = maintenance.status(pb::StatusRequest {}).await.expect("it answers");
-        status.into_inner().header.expect("a status has a header").member_id
+        maintenance.status(pb::StatusRequest {}).await.expect("it answers").into_inner()
+    }
+
+    async fn id(&self, at: usize) -> u64 {
+        self.status(at).await.header.expect("a status has a header").member_id
     }
 
     async fn leader_id(&self, asked: usize) -> u64 {
-        let start = Instant::now();
-        loop {
-            let mut maintenance = MaintenanceClient::new(self.channel(asked).await);
-            let status = maintenance.status(pb::StatusRequest {}).await.expect("it answers");
-            match status.into_inner().leader {
-                0 => assert!(start.elapsed() < PATIENCE, "no leader"),
-                leader => return leader,
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        poll("a member leads", async || self.status(asked).await.leader, |id| *id != 0).await
     }
 
     /// Runs `holdfast ctl` at a member. Returns its output, and whether it succeeded.
@@ -95,14 +86,10 @@ impl Cluster {
     /// machine sometimes elects a new one. `made` is a part of the error that means the change was
     /// already made.
     fn change(&self, at: usize, args: &[&str], made: &str) -> String {
-        let start = Instant::now();
-        loop {
+        blocking_poll(&format!("{args:?} is made"), || {
             let (said, well) = self.ctl(at, args);
-            if well || said.contains(made) {
-                return said;
-            }
-            assert!(start.elapsed() < PATIENCE, "{args:?}: {said}");
-        }
+            (well || said.contains(made), said)
+        })
     }
 }
 
@@ -121,7 +108,7 @@ async fn a_learner_joins_and_is_promoted_and_the_removed_leader_cannot_return() 
     cluster.start_in(2, &[0, 1, 2], "existing", &[]);
     cluster.says(2, "ready to serve client requests").await;
     assert!(cluster.has(2, "before").await, "a learner serves what it has");
-    let mut kv = KvClient::new(cluster.channel(2).await);
+    let mut kv = cluster.kv(2).await;
     let refused = kv.range(get("before")).await.expect_err("a linearizable read");
     assert_eq!(refused.message(), "etcdserver: rpc not supported for learner");
     let (said, _) = cluster.ctl(2, &["member", "list"]);
@@ -130,10 +117,7 @@ async fn a_learner_joins_and_is_promoted_and_the_removed_leader_cannot_return() 
     let joined = format!("{:x}", cluster.id(2).await);
     cluster.change(1, &["member", "promote", &joined], "can only promote a learner member\n");
     cluster.put(2, "after").await;
-    let (start, decided) = (Instant::now(), r#""etcdcluster":"3.7.0""#);
-    while !http_get(cluster.layout.ports[0].0, "/version").contains(decided) {
-        assert!(start.elapsed() < PATIENCE, "the cluster's version is not decided");
-    }
+    until_page(cluster.layout.ports[0].0, "/version", r#""etcdcluster":"3.7.0""#).await;
 
     // Removes the leader. The request goes to a member that stays.
     let leader = cluster.leader_id(0).await;
@@ -260,10 +244,7 @@ async fn a_new_member_joins_after_the_first_one_has_changed_its_peer_url() {
 async fn force_new_cluster_lets_one_of_three_members_go_on_alone() {
     let mut cluster = Cluster::begin("force-new", 3, 3);
     cluster.put(0, "kept").await;
-    let start = Instant::now();
-    while !cluster.has(2, "kept").await {
-        assert!(start.elapsed() < PATIENCE, "it does not catch up");
-    }
+    until("it catches up", async || cluster.has(2, "kept").await).await;
     let before = cluster.id(2).await;
     (0..3).for_each(|at| cluster.kill(at));
     cluster.start_in(2, &[0, 1, 2], "new", &["--force-new-cluster"]);
@@ -375,19 +356,14 @@ impl Cluster {
     /// The hash at `revision`. Retries until the answer has the compacted revision `compacted`,
     /// because hashing a compaction takes a while.
     async fn hash_kv(&self, at: usize, revision: i64, compacted: i64) -> u32 {
-        let start = Instant::now();
-        loop {
+        let ask = async || {
             let mut maintenance = MaintenanceClient::new(self.channel(at).await);
-            let answer = maintenance.hash_kv(pb::HashKvRequest { revision }).await;
-            let found = answer.map(|answer| {
-                let answer = answer.into_inner();
-                (answer.hash_revision, answer.compact_revision, answer.hash)
-            });
-            match found {
-                Ok((at, before, hash)) if (at, before) == (revision, compacted) => return hash,
-                found => assert!(start.elapsed() < PATIENCE, "no hash: {found:?}"),
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+            maintenance.hash_kv(pb::HashKvRequest { revision }).await.map(|it| it.into_inner())
+        };
+        let fits = |it: &pb::HashKvResponse| {
+            (it.hash_revision, it.compact_revision) == (revision, compacted)
+        };
+        let answer = poll("there is a hash", ask, |answer| answer.as_ref().is_ok_and(fits)).await;
+        answer.expect("it fits").hash
     }
 }

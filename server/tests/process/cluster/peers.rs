@@ -14,7 +14,7 @@ use holdfast_jepsen::harness::Authority;
 use holdfast_net::peer::{Link, LinkEvent, LinkOptions, LocalPeer, Role};
 use serde_json::Value;
 
-use crate::proto::etcdserverpb::{CompactionRequest, KvClient};
+use crate::proto::etcdserverpb::CompactionRequest;
 use crate::rig::{Cluster, has_all, put};
 
 const PATIENCE: Duration = Duration::from_secs(40);
@@ -46,7 +46,7 @@ fn wait<T>(link: &mut Link, stream: &mut TcpStream, pick: impl Fn(LinkEvent) -> 
 async fn a_process_that_is_no_member_gets_neither_records_nor_entries() {
     let mut cluster = Cluster::prepare("peers-no-member", 2);
     cluster.start_missing();
-    let written = KvClient::new(cluster.channel(0).await).put(put("private", "secret")).await;
+    let written = cluster.kv(0).await.put(put("private", "secret")).await;
     let header = written.expect("it is written").into_inner().header.expect("it has a header");
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let link = |role| {
@@ -91,7 +91,7 @@ async fn the_log_has_the_lines_that_scripts_for_etcd_read() {
     let other = line(&cluster, 1, "\"starting local member").await["local-member-id"].clone();
     assert_eq!(line(&cluster, 0, "peer became active").await["peer-id"], other);
     assert_eq!(line(&cluster, 0, ESTABLISHED).await["remote-peer-id"], other);
-    let mut kv = KvClient::new(cluster.channel(0).await);
+    let mut kv = cluster.kv(0).await;
     kv.put(put("a", "1")).await.expect("it is written");
     kv.compact(CompactionRequest { revision: 2, physical: true }).await.expect("it compacts");
     let compacted = line(&cluster, 0, "finished scheduled compaction").await;
@@ -117,14 +117,12 @@ async fn the_log_has_the_lines_that_scripts_for_etcd_read() {
 async fn a_member_that_its_peer_refuses_logs_the_reason_and_no_connection() {
     let mut cluster = Cluster::prepare("peers-refused", 2);
     cluster.start(0);
-    let mut command = cluster.command(1);
-    cluster.start_as(1, command.arg("--initial-cluster-token=another"));
+    cluster.start_with(1, &["--initial-cluster-token=another"]);
     assert_eq!(line(&cluster, 1, "request sent was ignored").await["error"], "cluster ID mismatch");
     cluster.says(1, "request cluster ID mismatch").await;
     assert!(!cluster.layout.log_text(1).contains(ESTABLISHED));
     cluster.kill(1);
-    let mut command = cluster.command(1);
-    cluster.start_as(1, command.args(["--listen-peer-urls", &cluster.peer_url(0)]));
+    cluster.start_with(1, &["--listen-peer-urls", &cluster.peer_url(0)]);
     has_all(&cluster.ends(1, 1), &[r#"{"level":"fatal","#]);
 }
 

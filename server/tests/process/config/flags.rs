@@ -8,23 +8,22 @@ use std::fs;
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
+use pb::LeaseClient;
 use pb::request_op::Request;
-use pb::watch_request::RequestUnion;
-use pb::{KvClient, LeaseClient, WatchClient};
-use tokio::sync::mpsc;
 use tonic::Code;
-use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 
+use crate::api::streams::{Watching, watch};
 use crate::proto::etcdserverpb as pb;
-use crate::rig::{Cluster, Server, binary, get, has_all, http_get, put, refused, scratch};
+use crate::rig::{
+    Cluster, Server, binary, free_port, get, has_all, holdfast, http_get, put, read, refused,
+    scratch, txn, within,
+};
 
 /// Elections and leases at five times their default pace.
 const FAST: [&str; 2] = ["--heartbeat-interval=20", "--election-timeout=200"];
 
 fn puts(count: usize) -> pb::TxnRequest {
-    let puts = (0..count).map(|at| Request::RequestPut(put(&format!("k{at}"), "1")));
-    let success = puts.map(|put| pb::RequestOp { request: Some(put) }).collect();
-    pb::TxnRequest { success, ..Default::default() }
+    txn((0..count).map(|at| Request::RequestPut(put(&format!("k{at}"), "1"))))
 }
 
 async fn bounds(server: &Server, bytes: usize, ops: usize) {
@@ -176,9 +175,8 @@ fn an_invalid_command_line_ends_with_a_message_and_an_exit_code() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn a_check_of_certificates_that_cannot_be_enforced_ends_the_start_before_any_file_is_made() {
     let mut cluster = Cluster::prepare("flags-unenforced", 1);
-    let mut command = cluster.command(0);
     let urls = format!("--listen-client-urls=https://{}", cluster.layout.client_address(0));
-    cluster.start_as(0, command.args([&urls, "--auto-tls", "--client-cert-auth"]));
+    cluster.start_with(0, &[&urls, "--auto-tls", "--client-cert-auth"]);
     has_all(&cluster.ends(0, 1), &["--auto-tls admits every client"]);
     assert!(!cluster.layout.data_dir(0).exists());
 }
@@ -233,8 +231,7 @@ async fn the_cluster_token_determines_the_cluster_id_and_the_member_id() {
     for token in ["one", "other", "one"] {
         server.layout.flags = vec![format!("--initial-cluster-token={token}")];
         server.restart().await;
-        let answer = server.kv().await.range(get("a")).await.expect("is read").into_inner();
-        let header = answer.header.expect("answers have one");
+        let header = server.read(get("a")).await.header.expect("answers have one");
         seen.push((header.cluster_id, header.member_id));
         server.kill();
         fs::remove_dir_all(server.layout.data_dir(0)).expect("is removed");
@@ -262,19 +259,12 @@ async fn checkpoints_come_after_the_configured_number_of_entries() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn idle_watches_report_progress_at_the_configured_interval() {
     let server = Server::start("progress", &["--watch-progress-notify-interval=100ms"]).await;
-    let (requests, receiver) = mpsc::channel(1);
-    let create =
-        pb::WatchCreateRequest { key: "a".into(), progress_notify: true, ..Default::default() };
-    let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-    requests.send(request).await.expect("there is room");
-    let mut watch = WatchClient::new(server.channel().await);
-    let stream = watch.watch(ReceiverStream::new(receiver)).await;
-    let mut stream = stream.expect("opens").into_inner();
-    assert!(stream.message().await.expect("no error").expect("goes on").created);
+    let create = pb::WatchCreateRequest { progress_notify: true, ..watch("a", 0) };
+    let (mut watching, _) = Watching::open(server.channel().await, create).await;
     let start = Instant::now();
     for _ in 0..3 {
-        let message = tokio::time::timeout(Duration::from_secs(20), stream.message()).await;
-        let progress = message.expect("in time").expect("no error").expect("goes on");
+        let progress = tokio::time::timeout(Duration::from_secs(20), watching.next()).await;
+        let progress = progress.expect("in time");
         assert!(progress.events.is_empty() && !progress.canceled, "{progress:?}");
     }
     assert!(start.elapsed() >= Duration::from_millis(150), "not more often: {:?}", start.elapsed());
@@ -283,8 +273,7 @@ async fn idle_watches_report_progress_at_the_configured_interval() {
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn metrics_and_health_are_served_at_more_addresses() {
-    // A free port from the layout of a member that does not run.
-    let spare = Server::prepare("metrics-port", &[]).layout.ports[0].0;
+    let spare = free_port();
     let flag = format!("--listen-metrics-urls=http://127.0.0.1:{spare}");
     let server = Server::start("metrics", &[&flag]).await;
     let metrics = http_get(spare, "/metrics");
@@ -304,18 +293,11 @@ async fn logged(level: &str) -> String {
     server.restart().await;
     let mut lease = LeaseClient::new(server.channel().await);
     lease.lease_grant(pb::LeaseGrantRequest { id: 7, ttl: 1 }).await.expect("is granted");
-    let start = Instant::now();
-    while !lease
-        .lease_leases(pb::LeaseLeasesRequest {})
-        .await
-        .expect("is told")
-        .into_inner()
-        .leases
-        .is_empty()
-    {
-        assert!(start.elapsed() < Duration::from_secs(20), "the lease does not end");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    let has_ended = async || {
+        let answer = lease.lease_leases(pb::LeaseLeasesRequest {}).await.expect("is told");
+        answer.into_inner().leases.is_empty()
+    };
+    within(Duration::from_secs(20), "the lease ends", has_ended).await;
     server.stop().await;
     assert_eq!(server.said(), "", "nothing goes to the default output");
     fs::read_to_string(file).expect("is written")
@@ -344,17 +326,8 @@ async fn a_member_that_never_syncs_says_so() {
     let warning = "--unsafe-no-fsync: acknowledged writes are lost when the machine loses power";
     has_all(&server.said(), &[warning, "nothing is synced"]);
     server.kv().await.put(put("a", "1")).await.expect("is put");
-    server.kill();
-    server.restart().await;
-    let answer = server.kv().await.range(get("a")).await.expect("is read").into_inner();
-    assert_eq!(answer.count, 1, "the end of the process alone loses nothing");
-}
-
-/// How often the member's process has gone to sleep so far.
-fn sleeps(server: &Server) -> u64 {
-    let status = fs::read_to_string(format!("/proc/{}/status", server.pids()[0])).expect("it runs");
-    let line = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"));
-    line.expect("Linux tells it").trim().parse().expect("is a number")
+    server.kill_and_restart().await;
+    assert_eq!(server.read(get("a")).await.count, 1, "the end of the process alone loses nothing");
 }
 
 #[tokio::test]
@@ -366,9 +339,9 @@ async fn an_idle_member_wakes_for_every_heartbeat() {
         let flags = [flag, "--election-timeout=5000"];
         let server = Server::start(&format!("heartbeat-{name}"), &flags).await;
         tokio::time::sleep(Duration::from_millis(300)).await;
-        let before = sleeps(&server);
+        let before = server.process_status("voluntary_ctxt_switches");
         tokio::time::sleep(Duration::from_secs(2)).await;
-        woken.push(sleeps(&server) - before);
+        woken.push(server.process_status("voluntary_ctxt_switches") - before);
     }
     assert!(woken[0] > 3 * woken[1], "{woken:?} times in two seconds");
 }
@@ -400,8 +373,7 @@ async fn caught_up(name: &str, catchup: &str) -> String {
         three.says(at, "ready to serve").await;
     }
     three.kill(2);
-    let channel = three.channel(0).await;
-    let mut kv = KvClient::new(channel);
+    let mut kv = three.kv(0).await;
     let start = Instant::now();
     let mut acknowledged = 0;
     while acknowledged < 100 {
@@ -413,10 +385,7 @@ async fn caught_up(name: &str, catchup: &str) -> String {
         three.says(at, "saved snapshot").await;
     }
     three.start(2);
-    let channel = three.channel(2).await;
-    let read = pb::RangeRequest { serializable: false, ..get("a") };
-    let answer = KvClient::new(channel).range(read).await.expect("is read").into_inner();
-    assert_eq!(&answer.kvs[0].value[..], b"99");
+    assert_eq!(read(&three.kv(2).await, get("a")).await.kvs[0].value, "99");
     three.layout.last_lines(2, 10_000)
 }
 
@@ -455,9 +424,8 @@ async fn snapshot_catchup_entries_let_a_returning_member_catch_up_without_a_snap
 #[test]
 fn the_version_names_a_commit_of_the_checkout() {
     let git = |object: &str| {
-        let found = std::process::Command::new("git")
-            .args(["--git-dir=../.git", "cat-file", "-t", object])
-            .output();
+        let found =
+            Command::new("git").args(["--git-dir=../.git", "cat-file", "-t", object]).output();
         found.is_ok_and(|found| found.stdout == b"commit\n")
     };
     if !git("HEAD") {
@@ -465,10 +433,7 @@ fn the_version_names_a_commit_of_the_checkout() {
             "the commit in --version needs a checkout of git",
         );
     }
-    let output = std::process::Command::new(crate::rig::binary())
-        .arg("--version")
-        .output()
-        .expect("it runs");
+    let output = holdfast(&["--version"]).output().expect("it runs");
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(text.lines().filter_map(|line| line.strip_prefix("Git SHA: ")).any(git), "{text}");
 }

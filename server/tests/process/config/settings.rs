@@ -6,7 +6,6 @@
 use std::fs;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
 use holdfast_storage::disk::rename_file;
 use holdfast_storage::test_aids::skipped;
@@ -16,7 +15,7 @@ use tokio::net::UnixStream;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::proto::etcdserverpb as pb;
-use crate::rig::{Cluster, Server, binary, get, has_all, put};
+use crate::rig::{Cluster, Server, binary, get, has_all, put, until};
 
 /// The configuration file is the only file in the data directory, as with RKE2.
 #[tokio::test]
@@ -62,10 +61,8 @@ async fn wal_dir_puts_the_log_in_a_directory_of_its_own() {
     let segments = fs::read_dir(&log).expect("is made").filter_map(Result::ok);
     let segments = segments.filter(|file| file.path().extension().is_some_and(|end| end == "seg"));
     assert!(segments.count() > 0, "the log is there");
-    server.kill();
-    server.restart().await;
-    let answer = server.kv().await.range(get("a")).await.expect("is read").into_inner();
-    assert_eq!(answer.count, 1);
+    server.kill_and_restart().await;
+    assert_eq!(server.read(get("a")).await.count, 1);
     server.stop().await;
     server.layout.flags.clear();
     has_all(
@@ -101,8 +98,7 @@ async fn a_log_can_be_moved_while_the_member_is_stopped() {
         rename_file(&place, &next).expect("is moved");
         server.layout.flags = vec![format!("--wal-dir={}", next.display())];
         server.restart().await;
-        let answer = server.kv().await.range(get("a")).await.expect("is read").into_inner();
-        assert_eq!(answer.count, 1, "{name}");
+        assert_eq!(server.read(get("a")).await.count, 1, "{name}");
         place = next;
     }
     server.stop().await;
@@ -184,20 +180,12 @@ async fn a_log_in_console_format_goes_to_a_file_that_rotates() {
 async fn memory_can_be_locked() {
     let mut server = Server::prepare("mlock", &["--memory-mlock"]);
     server.launch();
-    let decided = async {
-        while !server.said().contains("ready to serve client requests")
-            && server.exit_status(0).is_none()
-        {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(60), decided).await.expect("it serves or ends");
+    let is_ready = |server: &Server| server.said().contains("ready to serve client requests");
+    until("it serves or ends", async || is_ready(&server) || server.exit_status(0).is_some()).await;
     let said = server.said();
     if said.contains("let this process lock memory") {
         return skipped("this user may not lock memory");
     }
-    let status = fs::read_to_string(format!("/proc/{}/status", server.pids()[0])).expect("it runs");
-    let line = status.lines().find_map(|line| line.strip_prefix("VmLck:")).expect("Linux tells it");
-    let locked: u64 = line.trim().trim_end_matches(" kB").parse().expect("is a number");
+    let locked = server.process_status("VmLck");
     assert!(locked > 1000, "{locked} KiB: {said}");
 }

@@ -10,7 +10,7 @@ use std::net::TcpStream;
 
 use serde_json::{Value, json};
 
-use crate::http::gateway::ask;
+use crate::http::gateway::{add_user, ask};
 use crate::http::web::{Response, read};
 use crate::rig::{Server, http_get};
 
@@ -84,11 +84,8 @@ fn revision(answer: &Value) -> u64 {
 async fn apisix_reads_its_routes_and_follows_them() {
     let server = Server::start("apisix", &[]).await;
     let port = server.layout.ports[0].0;
-    for (user, role) in [("root", "root"), ("apisix", "apisix")] {
-        ask(port, "/v3/auth/user/add", &json!({"name": user, "password": "pw"}));
-        ask(port, "/v3/auth/role/add", &json!({"name": role}));
-        ask(port, "/v3/auth/user/grant", &json!({"user": user, "role": role}));
-    }
+    add_user(port, "root", "root");
+    add_user(port, "apisix", "apisix");
     let [key, range_end] = FOLDER;
     let permission = json!({"permType": "READWRITE", "key": key, "range_end": range_end});
     ask(port, "/v3/auth/role/grant", &json!({"name": "apisix", "perm": permission}));

@@ -2,15 +2,13 @@
 
 use serde_json::{Value, json};
 
-use super::web::{Response, send};
-use crate::rig::{Server, ctl, has_all, put};
+use super::web::{self, Response};
+use crate::rig::{Server, ctl, ctl_lines, has_all, put};
 
 const OWN: &str = "host: localhost\r\nx-holdfast-console: 1\r\n";
 
 fn request(server: &Server, line: &str, fields: &str, body: &str) -> Response {
-    let request =
-        format!("{line} HTTP/1.1\r\n{fields}content-length: {}\r\n\r\n{body}", body.len());
-    send(server.layout.ports[0].0, request.as_bytes())
+    web::request(server.layout.ports[0].0, line, fields, body)
 }
 
 fn ask(server: &Server, token: &str, name: &str, body: &str) -> Response {
@@ -20,16 +18,8 @@ fn ask(server: &Server, token: &str, name: &str, body: &str) -> Response {
 }
 
 fn column(page: &Value, name: &str) -> Value {
-    page["rows"]
-        .as_array()
-        .unwrap_or_else(|| panic!("{page}"))
-        .iter()
-        .map(|row| row[name].clone())
-        .collect()
-}
-
-fn run_all(server: &Server, lines: &[&str]) {
-    lines.iter().for_each(|line| drop(ctl(server, &line.split(' ').collect::<Vec<_>>())));
+    let rows = page["rows"].as_array().unwrap_or_else(|| panic!("{page}"));
+    rows.iter().map(|row| row[name].clone()).collect()
 }
 
 #[tokio::test]
@@ -82,7 +72,7 @@ async fn the_console_refuses_other_origins_and_invalid_requests() {
     }
     assert_eq!(request(&server, "GET /", OWN, "").status, 404);
 
-    run_all(&server, &["put a/b 1", "put a 2"]);
+    ctl_lines(&server, &["put a/b 1", "put a 2"]);
     let values = ["", "a", "a/", r"\xff", r"\x00", r"\x", "-1", "9223372036854775807", "=\n\n"];
     let mut rng = holdfast_core::support::rng::Rng::new(1);
     for name in
@@ -104,7 +94,7 @@ async fn the_console_refuses_other_origins_and_invalid_requests() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_user_sees_only_what_the_user_may_read() {
     let server = Server::start("console-users", &["--bcrypt-cost=4"]).await;
-    run_all(
+    ctl_lines(
         &server,
         &[
             "put /app/a/1 one",
@@ -141,9 +131,9 @@ async fn a_user_sees_only_what_the_user_may_read() {
 
     let mut watch = ask(&server, bob, "watch", "prefix=/app/");
     assert_eq!(watch.line().expect("it is created")["events"], json!([]));
-    run_all(&server, &["--user=root:r put /app/b/2 hidden", "--user=root:r put /app/a/2 two"]);
+    ctl_lines(&server, &["--user=root:r put /app/b/2 hidden", "--user=root:r put /app/a/2 two"]);
     assert_eq!(watch.line().expect("it goes on")["events"][0]["key"], "/app/a/2");
-    run_all(&server, &["--user=root:r user revoke-role bob app", "--user=root:r put /app/a/3 x"]);
+    ctl_lines(&server, &["--user=root:r user revoke-role bob app", "--user=root:r put /app/a/3 x"]);
     assert_eq!(
         watch.line().expect("it says why it ends")["error"]["message"],
         "your permissions have changed"
@@ -195,8 +185,8 @@ async fn the_treemap_explains_each_stored_byte_and_samples_many_old_revisions() 
     for key in ["/a/kept", "/b/gone", "/b/gone-too", "/a/replaced"] {
         kv.put(put(key, &large)).await.expect("is put");
     }
-    run_all(&server, &["compaction 5", "del /b/ --prefix", "put /a/replaced 1", "put /b/gone 2"]);
-    run_all(&server, &["del /b/gone", "put /a/replaced 3"]);
+    ctl_lines(&server, &["compaction 5", "del /b/ --prefix", "put /a/replaced 1", "put /b/gone 2"]);
+    ctl_lines(&server, &["del /b/gone", "put /a/replaced 3"]);
     let all = treemap();
     assert_eq!(all["stored_bytes"], ask(&server, "", "cluster", "").json()["bytes"], "{all}");
     let deleted = &all["children"][0];
@@ -217,17 +207,17 @@ async fn the_treemap_explains_each_stored_byte_and_samples_many_old_revisions() 
 async fn searches_old_versions_and_downloads_keep_permissions_and_secrets() {
     let server = Server::start("console-search", &["--bcrypt-cost=4"]).await;
     let secret = "key=/registry/secrets/a";
-    run_all(&server, &["put /app/a 1", "put /registry/secrets/a 1", "put /registry/secrets/a 2"]);
+    ctl_lines(&server, &["put /app/a 1", "put /registry/secrets/a 1", "put /registry/secrets/a 2"]);
     assert_eq!(ask(&server, "", "bytes", secret).json(), Value::Null);
     assert_eq!(ask(&server, "", "bytes", &format!("{secret}\nreveal=true")).json(), "Mg==");
     let metrics = request(&server, "GET /metrics", OWN, "").text();
     assert!(metrics.contains("holdfast_fenced") && !metrics.contains("/registry/"), "{metrics}");
-    run_all(
+    ctl_lines(
         &server,
         &["user add root:r", "user add bob:b", "role add app", "user grant-role bob app"],
     );
     assert!(!ask(&server, "", "users", "").text().contains("$2"));
-    run_all(&server, &["role grant-permission app read /app/ --prefix", "auth enable"]);
+    ctl_lines(&server, &["role grant-permission app read /app/ --prefix", "auth enable"]);
     let login = ask(&server, "", "login", "name=bob\npassword=b").json();
     let bob = |name, body| ask(&server, login["token"].as_str().expect("a token"), name, body);
     assert_eq!(column(&bob("search", "text=/A").json(), "name"), json!(["/app/a"]));

@@ -1,14 +1,13 @@
 //! Tests of `ctl console`, without a browser. `server/console/test` has the tests with one.
 
 use std::io::{BufRead, BufReader, Read};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 
-use holdfast_jepsen::harness::free_port;
 use serde_json::json;
 
 use super::origins::mutual_tls;
-use super::web::{Response, send};
-use crate::rig::{Cluster, Server, binary, ctl, has_all, run};
+use super::web::{Response, request, send};
+use crate::rig::{Cluster, Server, ctl, free_port, has_all, holdfast, run};
 use crate::security::users::populate;
 use crate::tools::proxies::Proxy;
 
@@ -22,9 +21,8 @@ struct Console {
 
 impl Console {
     fn start(flags: &[&str]) -> Console {
-        let mut command = Command::new(binary());
-        command.args(["ctl", "console", "--command-timeout=20s"]).args(flags);
-        let process = command.stdout(Stdio::piped()).spawn().expect("the binary runs");
+        let mut command = holdfast(&["ctl", "console", "--command-timeout=20s"]);
+        let process = command.args(flags).stdout(Stdio::piped()).spawn().expect("the binary runs");
         let mut console = Console { process, port: 0, token: String::new() };
         let mut line = String::new();
         let output = console.process.stdout.as_mut().expect("it is piped");
@@ -36,9 +34,7 @@ impl Console {
     }
 
     fn request(&self, line: &str, fields: &str, body: &str) -> Response {
-        let (line, length) = (line.replace("TOKEN", &self.token), body.len());
-        let request = format!("{line} HTTP/1.1\r\n{fields}content-length: {length}\r\n\r\n{body}");
-        send(self.port, request.as_bytes())
+        request(self.port, &line.replace("TOKEN", &self.token), fields, body)
     }
 
     fn ask(&self, name: &str, body: &str) -> Response {
@@ -95,7 +91,7 @@ async fn ctl_console_answers_only_its_own_web_pages() {
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_serves_ctl_console_without_a_flag_but_refuses_browsers_at_that_path() {
-    let port = free_port().expect("there is one");
+    let port = free_port();
     let http = format!("--listen-client-http-urls=http://127.0.0.1:{port}");
     let flags = ["--enable-console=false", "--enable-grpc-gateway=false", "--host-whitelist=db"];
     let server = Server::start("ctl-console-flags", &[&flags[..], &[&http]].concat()).await;
@@ -177,8 +173,7 @@ async fn ctl_console_logs_in_again_and_lets_the_web_page_log_in() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn ctl_console_fails_over_to_another_endpoint_and_says_why_none_answers() {
     let mut cluster = Cluster::prepare("ctl-console-three", 3);
-    cluster.start_missing();
-    cluster.wait_until_ready().await.expect("they answer");
+    cluster.run_missing().await;
     let urls = [0, 1].map(|at| cluster.layout.client_url(at));
     let mut proxy = Proxy::prepare("ctl-console-proxy");
     proxy.start("grpc-proxy", &["--endpoints", &urls[1]], None);

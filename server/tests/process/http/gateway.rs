@@ -9,7 +9,7 @@ use holdfast_net::gateway::Route;
 use serde_json::{Value, json};
 
 use crate::http::web::{self, post, post_with, send};
-use crate::rig::{Server, get, http_get, put};
+use crate::rig::{Server, free_port, get, http_get, put, until_page};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -19,6 +19,13 @@ pub(super) fn ask(port: u16, path: &str, body: &Value) -> Value {
     let (status, answer) = (response.status, response.json());
     assert_eq!(status, 200, "{path} {body}: {answer}");
     answer
+}
+
+/// Adds a user with the password `pw`, and a new role for it.
+pub(super) fn add_user(port: u16, user: &str, role: &str) {
+    ask(port, "/v3/auth/user/add", &json!({"name": user, "password": "pw"}));
+    ask(port, "/v3/auth/role/add", &json!({"name": role}));
+    ask(port, "/v3/auth/user/grant", &json!({"user": user, "role": role}));
 }
 
 fn refused(port: u16, path: &str, body: &str) -> (u16, Value) {
@@ -86,34 +93,16 @@ async fn answers_and_errors_have_etcds_form() {
     ]);
     assert_eq!(answer["responses"], responses);
     assert_eq!(ask(port, "/v3/maintenance/defragment", &json!({})), json!({}));
-    for (path, body, status, error) in [
-        ("kv/range", "", 400, json!({"code": 3, "message": "etcdserver: key is not provided"})),
-        ("kv/range", r#"{"key":"#, 400, json!({"code": 3, "message": "unexpected EOF"})),
-        (
-            "kv/range",
-            r#"{"key":5}"#,
-            400,
-            json!({"code": 3, "message": "proto: (line 1:8): invalid value for bytes field key: 5"}),
-        ),
-        (
-            "lease/revoke",
-            r#"{"ID":5}"#,
-            404,
-            json!({"code": 5, "message": "etcdserver: requested lease not found"}),
-        ),
-        (
-            "election/leader",
-            r#"{"name":"YQ"}"#,
-            500,
-            json!({"code": 2, "message": "election: no leader"}),
-        ),
-        (
-            "auth/authenticate",
-            "{}",
-            400,
-            json!({"code": 9, "message": "etcdserver: authentication is not enabled"}),
-        ),
+    let not_bytes = "proto: (line 1:8): invalid value for bytes field key: 5";
+    for (path, body, status, code, message) in [
+        ("kv/range", "", 400, 3, "etcdserver: key is not provided"),
+        ("kv/range", r#"{"key":"#, 400, 3, "unexpected EOF"),
+        ("kv/range", r#"{"key":5}"#, 400, 3, not_bytes),
+        ("lease/revoke", r#"{"ID":5}"#, 404, 5, "etcdserver: requested lease not found"),
+        ("election/leader", r#"{"name":"YQ"}"#, 500, 2, "election: no leader"),
+        ("auth/authenticate", "{}", 400, 9, "etcdserver: authentication is not enabled"),
     ] {
+        let error = json!({"code": code, "message": message});
         assert_eq!(refused(port, &format!("/v3/{path}"), body), (status, error), "{path} {body}");
     }
     ask(port, "/v3/lock/lock", &json!({"name": "YQ=="}));
@@ -187,11 +176,7 @@ async fn an_open_watch_holds_no_memory_for_its_request() {
 
 pub(super) async fn until_watches(port: u16, count: usize) {
     let wanted = format!("\netcd_debugging_mvcc_watch_stream_total {count}\n");
-    let start = Instant::now();
-    while !http_get(port, "/metrics").contains(&wanted) {
-        assert!(start.elapsed() < PATIENCE, "there are not {count} watch streams");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    until_page(port, "/metrics", &wanted).await;
 }
 
 #[tokio::test]
@@ -264,11 +249,8 @@ async fn the_gateway_checks_permissions_as_grpc_does() {
     let server = Server::start("rights", &[]).await;
     let port = server.layout.ports[0].0;
     let ask = |path: &str, body: Value| ask(port, path, &body);
-    for (user, role) in [("root", "root"), ("ann", "reader")] {
-        ask("/v3/auth/user/add", json!({"name": user, "password": "pw"}));
-        ask("/v3/auth/role/add", json!({"name": role}));
-        ask("/v3/auth/user/grant", json!({"user": user, "role": role}));
-    }
+    add_user(port, "root", "root");
+    add_user(port, "ann", "reader");
     let permission = json!({"permType": "READ", "key": "YQ=="});
     ask("/v3/auth/role/grant", json!({"name": "reader", "perm": permission}));
     ask("/v3/auth/enable", json!({}));
@@ -363,8 +345,7 @@ async fn hosts_and_origins_can_be_limited() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn http_may_have_ports_of_its_own_and_no_gateway() {
     let mut server = Server::prepare("split", &[]);
-    let spare = Server::prepare("split-ports", &[]);
-    let (client, (http, _)) = (server.layout.ports[0].0, spare.layout.ports[0]);
+    let (client, http) = (server.layout.ports[0].0, free_port());
     server.layout.flags = vec![format!("--listen-client-http-urls=http://127.0.0.1:{http}")];
     server.restart().await;
     server.says(&format!("127.0.0.1:{http}")).await;

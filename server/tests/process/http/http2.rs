@@ -3,13 +3,12 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use ::http::{Method, Request, Response};
 use bytes::Bytes;
 use h2::client::{ResponseFuture, SendRequest};
 use h2::{Reason, RecvStream, SendStream};
-use holdfast_jepsen::harness::{Authority, Scheme, free_port};
+use holdfast_jepsen::harness::{Authority, Scheme};
 use holdfast_net::grpc::http_requests::HTTP_REQUESTS_MAX;
 use holdfast_net::tls::TlsStream;
 use holdfast_tls::suites::Protocol;
@@ -17,12 +16,9 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 use tokio::net::TcpStream;
-use tokio::time::sleep;
 
-use crate::rig::{Cluster, Server, has_all};
+use crate::rig::{Cluster, Server, free_port, has_all, poll};
 use crate::tools::proxies::Proxy;
-
-const PATIENCE: Duration = Duration::from_secs(40);
 
 /// Writes a certificate for the servers of a cluster. Returns their flags.
 fn certificates(cluster: &Cluster) -> [String; 2] {
@@ -58,14 +54,9 @@ impl Client {
             .with_root_certificates(roots)
             .with_no_client_auth();
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-        let (address, start) = (SocketAddr::from(([127, 0, 0, 1], port)), Instant::now());
-        let socket = loop {
-            match TcpStream::connect(address).await {
-                Ok(socket) => break socket,
-                Err(error) => assert!(start.elapsed() < PATIENCE, "{error}"),
-            }
-            sleep(Duration::from_millis(10)).await;
-        };
+        let address = SocketAddr::from(([127, 0, 0, 1], port));
+        let socket = poll("it listens", async || TcpStream::connect(address).await, Result::is_ok);
+        let socket = socket.await.expect("it listens");
         socket.set_nodelay(true).expect("it is open");
         let session = ClientConnection::new(Arc::new(config), address.ip().into());
         let stream = TlsStream::connect(socket, Box::new(session.expect("a session").into())).await;
@@ -162,10 +153,8 @@ async fn one_connection_serves_grpc_and_http_on_every_edge() {
     assert!(head.headers().contains_key("content-length"));
     assert_eq!(read_until(head.body_mut(), "\0").await, "");
     // The watches were dropped, which has reset their streams.
-    let start = Instant::now();
-    while !client.page("/metrics", "").await.1.contains("mvcc_watch_stream_total 0\n") {
-        assert!(start.elapsed() < PATIENCE, "the watches stay");
-    }
+    let metrics = async || client.page("/metrics", "").await.1;
+    poll("the watches end", metrics, |page| page.contains("mvcc_watch_stream_total 0\n")).await;
 }
 
 /// A client that never reads must not hold the memory of many answers.
@@ -212,7 +201,7 @@ async fn a_member_without_a_quorum_serves_probes_and_no_grpc_call() {
 
 #[tokio::test]
 async fn separate_ports_for_grpc_http_and_metrics_serve_nothing_else() {
-    let [pages, metrics] = [(); 2].map(|()| free_port().expect("a port is free"));
+    let [pages, metrics] = [(); 2].map(|()| free_port());
     let flags = [
         format!("--listen-client-http-urls={}", Scheme::Https.url(pages)),
         format!("--listen-metrics-urls={}", Scheme::Https.url(metrics)),

@@ -2,11 +2,11 @@
 
 use ::http::Request;
 use holdfast_client::secure::{ClientTls, Secure};
-use holdfast_jepsen::harness::{Authority, free_port};
+use holdfast_jepsen::harness::Authority;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::web::{post_with, send};
-use crate::rig::{Cluster, Server, ctl};
+use crate::rig::{Cluster, Server, ctl, free_port};
 use crate::tools::proxies::Proxy;
 
 type Fields<'a> = &'a [(&'a str, &'a str)];
@@ -95,8 +95,7 @@ async fn a_web_page_of_another_origin_cannot_use_a_client_certificate() {
     for (flag, has_own_port) in [("--client-cert-auth", false), ("--cors=*", true), (LIST, false)] {
         let mut server = Server::prepare("origins-tls", &[flag]);
         let (flags, client) = mutual_tls(&server);
-        let free = || free_port().expect("there is one");
-        let ports = [server.layout.ports[0].0, free(), free()];
+        let ports = [server.layout.ports[0].0, free_port(), free_port()];
         let [grpc, http, metrics] = ports.map(|port| format!("https://127.0.0.1:{port}"));
         server.layout.flags.extend(flags);
         server.layout.flags.push(format!("--listen-client-urls={grpc}"));
@@ -159,7 +158,7 @@ async fn only_cors_opens_the_gateway_to_other_origins() {
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_browser_must_use_a_name_of_the_member_and_a_program_need_not() {
-    let metrics = free_port().expect("there is one");
+    let metrics = free_port();
     let listen = format!("--listen-metrics-urls=http://127.0.0.1:{metrics}");
     let flags = [&*listen, "--advertise-client-urls=http://db:1"];
     let server = Server::start("origins-rebound", &flags).await;

@@ -88,13 +88,15 @@ pub(crate) fn read(stream: TcpStream) -> Response {
     Response { status, head, body }
 }
 
-/// Sends a POST with additional header fields, each with its line end.
+/// Sends a request. `line` has the method and the path, and each header field has its line end.
+pub(crate) fn request(port: u16, line: &str, fields: &str, body: &str) -> Response {
+    let head = format!("{line} HTTP/1.1\r\n{fields}content-length: {}\r\n\r\n", body.len());
+    send(port, (head + body).as_bytes())
+}
+
+/// Sends a POST with additional header fields.
 pub(crate) fn post_with(port: u16, path: &str, fields: &str, body: &str) -> Response {
-    let length = body.len();
-    let head = format!(
-        "POST {path} HTTP/1.1\r\nhost: localhost\r\n{fields}content-length: {length}\r\n\r\n"
-    );
-    send(port, &[head.as_bytes(), body.as_bytes()].concat())
+    request(port, &format!("POST {path}"), &format!("host: localhost\r\n{fields}"), body)
 }
 
 pub(crate) fn post(port: u16, path: &str, body: &str) -> Response {

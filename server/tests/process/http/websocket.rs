@@ -12,7 +12,7 @@ use tokio_tungstenite::tungstenite::protocol::Message;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::{WebSocketStream, client_async};
 
-use crate::http::gateway::{ask, until_watches};
+use crate::http::gateway::{add_user, ask, until_watches};
 use crate::rig::{Server, http_get, put};
 
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -114,9 +114,7 @@ async fn a_token_is_accepted_as_a_websocket_protocol_or_as_a_cookie() {
     let server = Server::start("ws-token", &[]).await;
     let port = server.layout.ports[0].0;
     let ask = |path: &str, body: Value| ask(port, path, &body);
-    ask("/v3/auth/user/add", json!({"name": "root", "password": "pw"}));
-    ask("/v3/auth/role/add", json!({"name": "root"}));
-    ask("/v3/auth/user/grant", json!({"user": "root", "role": "root"}));
+    add_user(port, "root", "root");
     ask("/v3/auth/enable", json!({}));
     let login = ask("/v3/auth/authenticate", json!({"name": "root", "password": "pw"}));
     let token = login["token"].as_str().expect("a token is text");

@@ -22,7 +22,8 @@ use std::path::{Path, PathBuf};
 
 use holdfast_jepsen::harness::etcd::files::{DATABASE, Files};
 use holdfast_jepsen::harness::etcd::gateway::{self, Gateway};
-use holdfast_jepsen::harness::etcd::trial::{Trial, recorded};
+use holdfast_jepsen::harness::etcd::trial::Trial;
+use holdfast_jepsen::harness::gunzip;
 use holdfast_storage::test_aids::skipped;
 use serde_json::{Value, json};
 
@@ -165,7 +166,7 @@ impl Case {
     }
 
     fn load(path: &Path) -> Case {
-        let case: Value = serde_json::from_slice(&recorded(path)).expect("is JSON");
+        let case: Value = serde_json::from_slice(&gunzip(path)).expect("is JSON");
         Case {
             files: Files::of_json(&case["files"]),
             answers: case["answers"].clone(),

@@ -11,24 +11,25 @@ use std::process::Command;
 
 use holdfast_etcdfile::wal::Entry;
 use holdfast_etcdfile::{Database, Log, Member as EtcdMember, Plan, RecordKey, State, Writer};
+use holdfast_jepsen::harness::gunzip;
 use holdfast_storage::disk::rename_file;
 use prost::Message;
 use rustix::fs::{FlockOperation, flock};
 
-use crate::rig::{Server, binary, has_all, revision, run};
+use crate::rig::{Server, has_all, holdfast, printed, revision, run, util_fails};
 use crate::storage::member_folder::unpack;
 
 const ROOT: [&str; 2] = ["--user", "root:secret"];
 const DATABASE: &str = "member/snap/db";
 const LOG: &str = "member/wal/0000000000000000-0000000000000000.wal";
 
-fn fixture(version: &str, file: &str) -> Vec<u8> {
+fn fixtures(version: &str) -> PathBuf {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../storage/etcdfile/tests/fixtures");
-    let file = File::open(folder.join(format!("member-{version}")).join(file));
-    let mut bytes = Vec::new();
-    let mut unpacked = flate2::read::GzDecoder::new(file.expect("the fixture is there"));
-    unpacked.read_to_end(&mut bytes).expect("the fixture is whole");
-    bytes
+    folder.join(format!("member-{version}"))
+}
+
+fn fixture(version: &str, file: &str) -> Vec<u8> {
+    gunzip(&fixtures(version).join(file))
 }
 
 fn write(path: &Path, bytes: &[u8]) {
@@ -55,17 +56,13 @@ async fn start(server: &mut Server) {
 
 fn ctl(server: &Server, user: [&str; 2], args: &[&str]) -> String {
     let url = server.layout.client_url(0);
-    let flags = ["ctl", "--endpoints", &url, user[0], user[1]];
-    let output = Command::new(binary()).args(flags).args(args).output().expect("the binary runs");
-    let text = [output.stdout, output.stderr].concat();
-    String::from_utf8_lossy(&text).into_owned()
+    run("ctl", &[&["--endpoints", &url], &user, args].concat()).1
 }
 
 /// Compares the keys at all revisions with those of the real etcd.
 fn has_hashes(server: &Server, version: &str) {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../storage/etcdfile/tests/fixtures");
-    let hashes = folder.join(format!("member-{version}/hashes"));
-    let hashes = fs::read_to_string(hashes).expect("the fixture is there");
+    let hashes =
+        fs::read_to_string(fixtures(version).join("hashes")).expect("the fixture is there");
     assert_eq!(hashes.lines().count(), 13);
     for line in hashes.lines() {
         let (revision, hash) = line.split_once(' ').expect("a line has two numbers");
@@ -180,9 +177,8 @@ async fn a_member_that_has_lost_its_superblock_does_not_go_back_to_the_data_of_e
     let target = data_dir.with_extension("rescued").display().to_string();
     for source in [data_dir.clone(), data_dir.join("member"), data_dir.join(DATABASE)] {
         let source = source.display().to_string();
-        let (succeeded, said) =
-            run("util", &["snapshot", "restore", &source, "--data-dir", &target]);
-        assert!(!succeeded && said.contains("data/superblock is missing"), "{said}");
+        let restore = ["snapshot", "restore", &source, "--data-dir", &target];
+        util_fails(&restore, "data/superblock is missing");
     }
     has_all(&server.refuses(), &["snap/db/superblock is missing"]);
 }
@@ -381,10 +377,8 @@ async fn data_of_an_etcd_with_several_members_is_refused_with_migration_commands
 
     let mut other = Server::prepare("import-restored", &[]);
     let target = other.layout.data_dir(0).to_owned();
-    let mut restore = Command::new(binary());
-    restore.args(["util", "snapshot", "restore"]).arg(&data_dir).arg("--data-dir").arg(&target);
-    let output = restore.output().expect("the binary runs");
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    let mut restore = holdfast(&["util", "snapshot", "restore"]);
+    let (_, text) = printed(restore.arg(&data_dir).arg("--data-dir").arg(&target));
     has_all(&text, &["revision 17, ", "added member "]);
     start(&mut other).await;
     has_hashes(&other, "3.7");

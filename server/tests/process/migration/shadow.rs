@@ -10,7 +10,7 @@ use std::time::Duration;
 use holdfast_etcd_peer::raftpb::NORMAL;
 use serde_json::json;
 
-use crate::http::web::{Response, send};
+use crate::http::web::{Response, request, send};
 use crate::rig::{Cluster, has_all, run};
 use leader::{HEADERS, LEADER, Leader, SHADOW};
 
@@ -42,8 +42,7 @@ impl Pair {
     }
 
     fn launch(&mut self) {
-        let mut command = self.cluster.command(1);
-        self.cluster.start_as(1, command.arg("--initial-cluster-state=existing"));
+        self.cluster.start_with(1, &["--initial-cluster-state=existing"]);
     }
 
     /// Starts the Holdfast learner, and lets the leader contact it.
@@ -73,11 +72,9 @@ impl Pair {
     }
 
     fn ask(&self, from: u64, line: &str, body: &str) -> Response {
-        let (url, length) = (self.cluster.peer_url(0), body.len());
+        let url = self.cluster.peer_url(0);
         let sender = format!("x-server-from: {from:x}\r\nx-raft-to: f1\r\nx-peerurls: {url}\r\n");
-        let request =
-            format!("{line} HTTP/1.1\r\n{HEADERS}{sender}content-length: {length}\r\n\r\n{body}");
-        send(self.cluster.layout.ports[1].1, request.as_bytes())
+        request(self.cluster.layout.ports[1].1, line, &format!("{HEADERS}{sender}"), body)
     }
 }
 

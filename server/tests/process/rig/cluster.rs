@@ -8,7 +8,8 @@ use std::time::Duration;
 use holdfast_jepsen::harness;
 use tonic::transport::Channel;
 
-use super::{binary, scratch};
+use super::{binary, scratch, util};
+use crate::proto::etcdserverpb::KvClient;
 
 pub(crate) struct Cluster(harness::Cluster);
 
@@ -27,8 +28,27 @@ impl Cluster {
         Cluster(cluster)
     }
 
+    /// Like [`Cluster::with_flags`], but starts all members, and waits until they answer.
+    pub(crate) async fn running(name: &str, size: usize, flags: &[&str]) -> Cluster {
+        let mut cluster = Cluster::with_flags(name, size, flags);
+        cluster.run_missing().await;
+        cluster
+    }
+
+    /// Starts the members that have no process, and waits until all answer.
+    pub(crate) async fn run_missing(&mut self) -> Vec<Channel> {
+        self.start_missing();
+        self.wait_until_ready().await.expect("they answer")
+    }
+
     pub(crate) fn start(&mut self, at: usize) {
         self.0.start(at).expect("the binary runs");
+    }
+
+    /// Starts a member with further flags, which override the usual ones.
+    pub(crate) fn start_with(&mut self, at: usize, flags: &[&str]) {
+        let mut command = self.command(at);
+        self.start_as(at, command.args(flags));
     }
 
     pub(crate) fn start_as(&mut self, at: usize, command: &mut Command) {
@@ -41,6 +61,13 @@ impl Cluster {
 
     pub(crate) fn kill(&mut self, at: usize) {
         self.0.kill(at).expect("it runs");
+    }
+
+    /// Runs `util snapshot restore` with these arguments, and with the flags that name a member.
+    pub(crate) fn restore_as_founder(&self, at: usize, args: &[&str]) {
+        let identity = self.identity(at);
+        let identity = Vec::from_iter(identity.iter().map(String::as_str));
+        util(&[&["snapshot", "restore"], args, &identity].concat());
     }
 
     /// Waits until a member ends by itself, with this exit code. Returns its log.
@@ -60,6 +87,10 @@ impl Cluster {
     /// Waits until a member listens, and connects to it.
     pub(crate) async fn channel(&self, at: usize) -> Channel {
         self.connect(at).await.expect("it listens")
+    }
+
+    pub(crate) async fn kv(&self, at: usize) -> KvClient {
+        KvClient::new(self.channel(at).await)
     }
 }
 

@@ -9,9 +9,9 @@ use std::path::PathBuf;
 
 use holdfast_jepsen::client;
 use holdfast_jepsen::harness::Signal;
-use tonic::transport::Channel;
+use tonic::transport::{Channel, Endpoint};
 
-use super::{Cluster, START_MAX};
+use super::{Cluster, START_MAX, pb, read};
 use crate::proto::etcdserverpb::KvClient;
 
 pub(crate) struct Server {
@@ -49,6 +49,11 @@ impl Server {
     pub(crate) async fn answers(&mut self) {
         self.occupant = self.wait_until_ready().await.expect("it answers").pop();
         assert!(self.occupant.is_some(), "it was not started");
+    }
+
+    pub(crate) async fn kill_and_restart(&mut self) {
+        self.kill();
+        self.restart().await;
     }
 
     pub(crate) fn kill(&mut self) {
@@ -114,6 +119,24 @@ impl Server {
 
     pub(crate) async fn kv(&self) -> KvClient {
         KvClient::new(self.channel().await)
+    }
+
+    /// Reads keys on a new connection.
+    pub(crate) async fn read(&self, keys: pb::RangeRequest) -> pb::RangeResponse {
+        read(&self.kv().await, keys).await
+    }
+
+    /// The settings for a connection whose calls have no deadline.
+    pub(crate) fn endpoint(&self) -> Endpoint {
+        Endpoint::from_shared(self.client_url(0)).expect("it is a URL")
+    }
+
+    /// A number in `/proc/PID/status`, without its unit.
+    pub(crate) fn process_status(&self, name: &str) -> u64 {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.pids()[0]));
+        let status = status.expect("it runs");
+        let value = status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+        value.and_then(|it| it.trim().trim_end_matches(" kB").parse().ok()).expect("Linux tells it")
     }
 }
 

@@ -8,15 +8,12 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use holdfast_jepsen::harness::{Scheme, free_port};
+use holdfast_jepsen::harness::Scheme;
 use serde_json::{Value, json};
 
-use super::users::{log_in, populate};
+use super::users::{DENIED, NAMELESS, log_in, populate};
 use crate::http::web::send;
-use crate::rig::{Cluster, Server, ctl, has_all, run};
-
-const DENIED: &str = "etcdserver: permission denied";
-const NAMELESS: &str = "etcdserver: user name is empty";
+use crate::rig::{Cluster, Server, ctl, free_port, has_all, run};
 
 /// A member with users. Bob may read and write `[a, c)`, and only write `w`. The keys `w` and `x` hold
 /// secrets, and `x` has the lease 7.
@@ -134,7 +131,7 @@ async fn cve_2026_44283_a_put_in_a_transaction_needs_permissions_for_old_values_
 async fn cve_2026_73500_no_port_waits_for_a_handshake_for_ever() {
     let mut cluster = Cluster::prepare("advisory-handshakes", 1);
     cluster.scheme = Scheme::Https;
-    let [http, metrics] = [(); 2].map(|()| free_port().expect("there is one"));
+    let [http, metrics] = [(); 2].map(|()| free_port());
     cluster.layout.flags.extend([
         "--auto-tls".to_owned(),
         "--peer-auto-tls".to_owned(),

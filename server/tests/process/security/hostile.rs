@@ -9,6 +9,7 @@ use std::time::Duration;
 use holdfast_jepsen::dice::Dice;
 use holdfast_jepsen::harness::Signal;
 
+use super::tls::read_to_end;
 use crate::rig::{Cluster, Server, get, has_all, put};
 
 /// Longer than an incomplete request may keep its connection open.
@@ -68,15 +69,9 @@ fn garbage() -> Vec<Garbage> {
 /// Sends the bytes and closes the sending side. Returns the answer when the connection is closed.
 fn send(port: u16, bytes: &[u8]) -> Vec<u8> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("it listens");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a timeout above 0");
     // The port may close the connection before it has read everything.
     let _ = stream.write_all(bytes).and_then(|()| stream.shutdown(Shutdown::Write));
-    let mut answer = Vec::new();
-    if let Err(error) = stream.read_to_end(&mut answer) {
-        let kind = error.kind();
-        assert_ne!(kind, std::io::ErrorKind::WouldBlock, "the connection stays open: {answer:?}");
-    }
-    answer
+    read_to_end(&mut stream)
 }
 
 #[tokio::test]

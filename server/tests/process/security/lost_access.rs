@@ -3,29 +3,25 @@
 use std::time::Duration;
 
 use holdfast_client::client::Queue;
-use pb::watch_request::RequestUnion;
+use holdfast_core::support::rng::Rng;
 use pb::{KvClient, LeaseClient, MaintenanceClient, WatchClient};
 use tonic::transport::Channel;
 use tonic::{Code, Request};
 
-use super::users::{log_in, populate, tokio_stream_of, with};
+use super::users::{DENIED, log_in, populate, tokio_stream_of, with};
+use crate::api::streams::{self, create};
 use crate::proto::stub::Streaming;
 use crate::proto::{etcdserverpb as pb, v3electionpb as election};
-use crate::rig::{Server, ctl, get, put, refused};
-
-const DENIED: &str = "etcdserver: permission denied";
+use crate::rig::{Server, ctl, get, next_message, put, random_bytes, refused};
 
 /// A stream with a watcher for each key. An empty token is left out.
 async fn watch(channel: &Channel, token: &str, keys: &[&str]) -> Streaming<pb::WatchResponse> {
-    let creates = keys.iter().map(|key| {
-        let create = pb::WatchCreateRequest { key: key.to_string().into(), ..Default::default() };
-        pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
-    });
-    let request = as_holder(token, tokio_stream_of(creates.collect()));
+    let creates = Vec::from_iter(keys.iter().map(|key| create(streams::watch(key, 0))));
+    let request = as_holder(token, tokio_stream_of(creates));
     let stream = WatchClient::new(channel.clone()).watch(request).await;
     let mut stream = stream.expect("opens").into_inner();
     for _ in keys {
-        assert!(!next(&mut stream).await.canceled);
+        assert!(!next_message(&mut stream).await.canceled);
     }
     stream
 }
@@ -34,16 +30,12 @@ async fn observe(channel: &Channel, token: &str) -> Streaming<election::LeaderRe
     let request = as_holder(token, election::LeaderRequest { name: "b".into() });
     let stream = election::ElectionClient::new(channel.clone()).observe(request).await;
     let mut stream = stream.expect("opens").into_inner();
-    next(&mut stream).await;
+    next_message(&mut stream).await;
     stream
 }
 
 fn as_holder<T>(token: &str, request: T) -> Request<T> {
     if token.is_empty() { Request::new(request) } else { with(token, request) }
-}
-
-async fn next<T: prost::Message + Default>(stream: &mut Streaming<T>) -> T {
-    stream.message().await.expect("goes on").expect("says something")
 }
 
 fn as_root(server: &Server, lines: &[&str]) {
@@ -63,12 +55,12 @@ async fn a_stream_gets_nothing_after_its_access_has_ended() {
     let renewals = tokio_stream_of(vec![pb::LeaseKeepAliveRequest { id: 7 }]);
     let renewed = LeaseClient::new(channel.clone()).lease_keep_alive(renewals).await;
     let mut renewed = renewed.expect("opens").into_inner();
-    next(&mut renewed).await;
+    next_message(&mut renewed).await;
     ctl(&server, &["put", "other", "1"]);
     ctl(&server, &["compact", "3"]);
     populate(&channel).await;
     as_root(&server, &["put a secret", "put b/1 secret"]);
-    let progress = next(&mut watched).await;
+    let progress = next_message(&mut watched).await;
     let revision = progress.header.expect("it has one").revision;
     assert_eq!(
         (progress.watch_id, revision),
@@ -88,12 +80,12 @@ async fn a_stream_gets_nothing_after_its_access_has_ended() {
         &server,
         &["role revoke-permission ab a c", "put a secret", "put b/1 secret", "put z 1"],
     );
-    let denied = next(&mut watched).await;
+    let denied = next_message(&mut watched).await;
     assert!(denied.canceled && denied.watch_id == 0 && denied.cancel_reason.ends_with(DENIED));
-    assert_eq!(next(&mut watched).await.watch_id, 1, "the other watcher goes on");
+    assert_eq!(next_message(&mut watched).await.watch_id, 1, "the other watcher goes on");
     refused(observed.message().await, Code::PermissionDenied, DENIED);
     as_root(&server, &["user delete bob", "put z secret"]);
-    let denied = next(&mut watched).await;
+    let denied = next_message(&mut watched).await;
     assert!(denied.canceled && denied.watch_id == 1, "{denied:?}");
 }
 
@@ -103,9 +95,9 @@ async fn a_snapshot_ends_when_its_user_loses_the_role_root() {
     let server = Server::start("lost_root", &["--bcrypt-cost=4"]).await;
     let channel = server.channel().await;
     // The values must not fit into the buffers of the connection, however they are compressed.
-    let mut rng = holdfast_core::support::rng::Rng::new(1);
+    let mut rng = Rng::new(1);
     for key in 0..24 {
-        let value = (0..1 << 17).flat_map(|_| rng.next().to_le_bytes()).collect();
+        let value = random_bytes(&mut rng, 1 << 20);
         let put = pb::PutRequest { value, ..put(&key.to_string(), "") };
         KvClient::new(channel.clone()).put(put).await.expect("fits");
     }
@@ -114,7 +106,7 @@ async fn a_snapshot_ends_when_its_user_loses_the_role_root() {
     let bob = log_in(&channel, "bob", "b").await.expect("the right password");
     let saved = MaintenanceClient::new(channel).snapshot(with(&bob, pb::SnapshotRequest {})).await;
     let mut saved = saved.expect("opens").into_inner();
-    next(&mut saved).await;
+    next_message(&mut saved).await;
     as_root(&server, &["user revoke-role bob root"]);
     let end = loop {
         match saved.message().await {
@@ -141,15 +133,15 @@ async fn an_expired_token_ends_no_stream() {
     let renewals = with(&bob, Queue(renewals));
     let renewed = LeaseClient::new(channel.clone()).lease_keep_alive(renewals).await;
     let mut renewed = renewed.expect("opens").into_inner();
-    next(&mut renewed).await;
+    next_message(&mut renewed).await;
     tokio::time::sleep(Duration::from_millis(3_500)).await;
     let read = KvClient::new(channel).range(with(&bob, get("a"))).await;
     refused(read, Code::Unauthenticated, "etcdserver: invalid auth token");
     as_root(&server, &["role add other", "put a 1", "put b/2 second", "del b/1"]);
-    assert_eq!(next(&mut watched).await.events.len(), 1);
-    assert_eq!(next(&mut observed).await.kv.expect("somebody leads").value, "second");
+    assert_eq!(next_message(&mut watched).await.events.len(), 1);
+    assert_eq!(next_message(&mut observed).await.kv.expect("somebody leads").value, "second");
     renew();
-    assert_eq!(next(&mut renewed).await.id, 7);
+    assert_eq!(next_message(&mut renewed).await.id, 7);
     as_root(&server, &["user delete bob"]);
     assert_eq!(renewed.message().await.expect_err("its user is gone").code(), Code::Unavailable);
 }

@@ -15,15 +15,14 @@ use holdfast_cli::ctl::command_line::Parsed;
 use holdfast_client::secure::{Route, Secure};
 use holdfast_jepsen::harness::{Authority, Issued, Scheme};
 use hyper_util::rt::TokioIo;
-use pb::KvClient;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
 
 use crate::api::streams::{Watching, watch};
-use crate::proto::etcdserverpb as pb;
-use crate::rig::{Cluster, has_all, http_get, put, run};
+use crate::proto::etcdserverpb::KvClient;
+use crate::rig::{Cluster, blocking_poll, has_all, http_get, poll, put, run};
 use crate::tools::proxies::Proxy;
 
 const PATIENCE: Duration = Duration::from_secs(40);
@@ -48,6 +47,13 @@ impl Secured {
         let server = authority.issue(dir, "server", HERE);
         let client = authority.issue(dir, "root", &[]);
         Secured { members, authority, server, client }
+    }
+
+    /// Starts one member with the flags of [`Secured::mutual`].
+    fn alone(name: &str) -> Secured {
+        let mut cluster = Secured::prepare(name, 1);
+        cluster.start(0, &cluster.mutual());
+        cluster
     }
 
     /// Flags for certificates on both sides of both kinds of connections, as kubeadm sets them.
@@ -86,10 +92,14 @@ impl Secured {
         self.members.client_url(at)
     }
 
-    /// Runs `holdfast ctl` with these TLS flags. Returns its output, and whether it succeeded.
-    fn ctl_as(&self, at: usize, tls: &[&str], args: &[&str]) -> (String, bool) {
-        let (well, said) = run("ctl", &[args, &["--endpoints", &self.url(at)], tls].concat());
-        (said, well)
+    /// Runs `holdfast ctl` with these TLS flags. Returns whether it succeeded, and its output.
+    fn ctl_as(&self, at: usize, tls: &[String], args: &[&str]) -> (bool, String) {
+        let tls = Vec::from_iter(tls.iter().map(String::as_str));
+        run("ctl", &[args, &["--endpoints", &self.url(at)], &tls].concat())
+    }
+
+    fn usual(&self) -> Vec<String> {
+        self.shown("ca.crt", &self.client)
     }
 
     /// The flags of a client that trusts `ca` and shows a certificate.
@@ -104,17 +114,8 @@ impl Secured {
 
     /// Runs `holdfast ctl` with the usual certificate until it succeeds. Returns its output.
     fn ctl(&self, at: usize, args: &[&str]) -> String {
-        let tls = self.shown("ca.crt", &self.client);
-        let tls: Vec<&str> = tls.iter().map(String::as_str).collect();
-        let start = Instant::now();
-        loop {
-            let (said, well) = self.ctl_as(at, &tls, args);
-            if well {
-                return said;
-            }
-            let log = self.members.layout.last_lines(at, 30);
-            assert!(start.elapsed() < PATIENCE, "{args:?}: {said}\n{log}");
-        }
+        let tls = self.usual();
+        blocking_poll(&format!("{args:?} succeeds"), || self.ctl_as(at, &tls, args))
     }
 }
 
@@ -188,11 +189,9 @@ async fn a_proxy_shows_the_certificate_that_its_files_hold_now() {
 #[test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn a_mirror_has_certificates_of_its_own_for_the_destination() {
-    let mut cluster = Secured::prepare("tls-mirror", 1);
-    let flags = cluster.mutual();
-    cluster.start(0, &flags);
+    let cluster = Secured::alone("tls-mirror");
     cluster.ctl(0, &["put", "a/1", "one"]);
-    let shown = cluster.shown("ca.crt", &cluster.client);
+    let shown = cluster.usual();
     let there = shown.iter().map(|flag| flag.replacen("--", "--dest-", 1));
     let mut mirror = Command::new(&cluster.members.layout.binary)
         .args(["ctl", "make-mirror", "--prefix=a/", "--dest-prefix=b/", &cluster.url(0)])
@@ -225,8 +224,7 @@ async fn a_client_without_a_valid_certificate_is_refused_and_logged() {
         (cluster.shown("ca.crt", &stranger), "UnknownIssuer"),
         (cluster.shown("ca.crt", &revoked), "certificate serial 4d revoked"),
     ] {
-        let shown: Vec<&str> = shown.iter().map(String::as_str).collect();
-        let (said, well) = cluster.ctl_as(0, &shown, &["get", "a", "--command-timeout=1s"]);
+        let (well, said) = cluster.ctl_as(0, &shown, &["get", "a", "--command-timeout=1s"]);
         assert!(!well, "{why}: {said}");
         let said = cluster.members.says(0, why).await;
         let line = said.lines().find(|line| line.contains(why)).unwrap_or_default();
@@ -260,7 +258,7 @@ async fn a_revocation_closes_the_idle_connections_of_that_client_and_no_others()
     while !String::from_utf8_lossy(&answer).contains(r#""created":true"#) {
         assert!(http.read_buf(&mut answer).await.expect("it answers") > 0, "{answer:?}");
     }
-    let usual = cluster.shown("ca.crt", &cluster.client);
+    let usual = cluster.usual();
     let (mut kept, _) = Watching::open(cluster.channel(0, &usual).await, watch("a", 0)).await;
     fs::write(&crl, cluster.authority.revoke(77)).expect("is written");
     // A handshake makes the member read the list at once.
@@ -294,9 +292,8 @@ async fn a_revocation_closes_the_connections_to_and_from_that_member() {
     let address = cluster.members.peer_url(1).replace("https://", "");
     cluster.members.says(0, &format!("no TLS with {address}: {refusal}")).await;
     cluster.members.says(0, &format!(r#""error":"{refusal}""#)).await;
-    let tls = cluster.shown("ca.crt", &cluster.client);
-    let tls: Vec<&str> = tls.iter().map(String::as_str).collect();
-    let (said, well) = cluster.ctl_as(0, &tls, &["put", "a", "2", "--command-timeout=500ms"]);
+    let tls = cluster.usual();
+    let (well, said) = cluster.ctl_as(0, &tls, &["put", "a", "2", "--command-timeout=500ms"]);
     assert!(!well, "the revoked member is still part of the majority: {said}");
 }
 
@@ -305,13 +302,10 @@ async fn a_revocation_closes_the_connections_to_and_from_that_member() {
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn certificates_change_under_an_open_watch() {
-    let mut cluster = Secured::prepare("tls-rotation", 1);
-    let flags = cluster.mutual();
-    cluster.start(0, &flags);
+    let cluster = Secured::alone("tls-rotation");
     cluster.ctl(0, &["put", "a", "1"]);
-    let usual = cluster.shown("ca.crt", &cluster.client);
-    let create = pb::WatchCreateRequest { key: "a".into(), ..Default::default() };
-    let (mut watching, _) = Watching::open(cluster.channel(0, &usual).await, create).await;
+    let usual = cluster.usual();
+    let (mut watching, _) = Watching::open(cluster.channel(0, &usual).await, watch("a", 0)).await;
     let next = Authority::new("next");
     next.write(&cluster.members.layout.dir.join("next.crt"));
     let (certificate, key) = next.make("server", HERE, 2);
@@ -336,10 +330,8 @@ async fn certificates_change_under_an_open_watch() {
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_port_serves_tls_or_plain_text_as_its_urls_say() {
-    let mut cluster = Secured::prepare("tls-plain", 1);
+    let mut cluster = Secured::alone("tls-plain");
     let port = cluster.members.layout.ports[0].0;
-    let flags = cluster.mutual();
-    cluster.start(0, &flags);
     cluster.ctl(0, &["put", "a", "1"]);
     // A ClientHello of TLS 1.1, and an incomplete handshake.
     let hello =
@@ -357,7 +349,7 @@ async fn a_port_serves_tls_or_plain_text_as_its_urls_say() {
         assert!(read_to_end(&mut stream).starts_with(answer), "{}", String::from_utf8_lossy(bytes));
         cluster.members.wait_for_log(0, seen, log).await.expect("it is logged");
     }
-    let usual = cluster.shown("ca.crt", &cluster.client);
+    let usual = cluster.usual();
     let (head, page) = cluster.page(0, &usual, "/health").await;
     assert!(
         head.starts_with("HTTP/1.1 200") && page.contains("\"health\":\"true\""),
@@ -368,16 +360,14 @@ async fn a_port_serves_tls_or_plain_text_as_its_urls_say() {
     // Both schemes on the same port.
     cluster.members.kill(0);
     let urls = format!("--listen-client-urls=http://127.0.0.1:{port},https://127.0.0.1:{port}");
-    cluster.start(0, &[flags, vec![urls]].concat());
+    cluster.start(0, &[cluster.mutual(), vec![urls]].concat());
     assert_eq!(cluster.ctl(0, &["get", "a"]), "a\n1\n");
     assert!(http_get(port, "/health").starts_with("HTTP/1.1 200"));
 }
 
 #[tokio::test]
 async fn a_certificate_s_common_name_is_its_user() {
-    let mut cluster = Secured::prepare("tls-users", 1);
-    let flags = cluster.mutual();
-    cluster.start(0, &flags);
+    let cluster = Secured::alone("tls-users");
     for args in [
         &["user", "add", "root", "--no-password"][..],
         &["user", "add", "bob", "--no-password"],
@@ -391,21 +381,19 @@ async fn a_certificate_s_common_name_is_its_user() {
     }
     let bob = cluster.authority.issue(&cluster.members.layout.dir, "bob", &[]);
     let bob = cluster.shown("ca.crt", &bob);
-    let bob: Vec<&str> = bob.iter().map(String::as_str).collect();
-    assert_eq!(cluster.ctl_as(0, &bob, &["put", "a", "1"]), ("OK\n".to_owned(), true));
-    let (said, well) = cluster.ctl_as(0, &bob, &["get", "b"]);
+    assert_eq!(cluster.ctl_as(0, &bob, &["put", "a", "1"]), (true, "OK\n".to_owned()));
+    let (well, said) = cluster.ctl_as(0, &bob, &["get", "b"]);
     assert!(!well && said.contains("etcdserver: permission denied"), "{said}");
     // As in etcd, a certificate without a name counts as a user without permissions, not as a
     // missing user.
     let nameless = cluster.authority.issue(&cluster.members.layout.dir, "", &[]);
     let nameless = cluster.shown("ca.crt", &nameless);
-    let nameless: Vec<&str> = nameless.iter().map(String::as_str).collect();
-    let (said, well) = cluster.ctl_as(0, &nameless, &["get", "a"]);
+    let (well, said) = cluster.ctl_as(0, &nameless, &["get", "a"]);
     assert!(!well && said.contains("etcdserver: permission denied"), "{said}");
-    let (said, well) = cluster.ctl_as(0, &nameless, &["user", "list"]);
+    let (well, said) = cluster.ctl_as(0, &nameless, &["user", "list"]);
     assert!(!well && said.contains("etcdserver: user name is empty"), "{said}");
     // The gateway ignores the user of a certificate, and says so.
-    let usual = cluster.shown("ca.crt", &cluster.client);
+    let usual = cluster.usual();
     let (head, page) = cluster.page(0, &usual, "/v3/kv/range").await;
     assert!(head.starts_with("HTTP/1.1 400") && page.contains("will be ignored"), "{head}{page}");
     assert!(cluster.page(0, &usual, "/version").await.0.starts_with("HTTP/1.1 200"));
@@ -425,7 +413,7 @@ async fn http_can_have_tls_where_grpc_has_none() {
     ];
     cluster.start(0, &[cluster.mutual(), urls.to_vec()].concat());
     cluster.members.says(0, &format!("127.0.0.1:{http_port}")).await;
-    let shown = cluster.shown("ca.crt", &cluster.client);
+    let shown = cluster.usual();
     let (head, _) = http.page(0, &shown, "/version").await;
     assert!(head.starts_with("HTTP/1.1 200"), "{head}");
     let mut plain = TcpStream::connect(("127.0.0.1", http_port)).expect("it listens");
@@ -440,25 +428,21 @@ async fn members_make_certificates_of_their_own() {
     let mut cluster = Secured::prepare("tls-auto", 2);
     let flags = ["--auto-tls", "--peer-auto-tls"].map(str::to_owned);
     (0..2).for_each(|at| cluster.start(at, &flags));
-    let anybody = ["--insecure-skip-tls-verify"];
-    let start = Instant::now();
-    while !cluster.ctl_as(0, &anybody, &["put", "a", "1"]).1 {
-        assert!(start.elapsed() < PATIENCE, "{}", cluster.members.layout.last_lines(0, 30));
-    }
+    let anybody = ["--insecure-skip-tls-verify".to_owned()];
+    blocking_poll("it is put", || cluster.ctl_as(0, &anybody, &["put", "a", "1"]));
     let made = cluster.members.layout.data_dir(0).join("fixtures/peer/cert.pem");
     let before = fs::read(&made).expect("it is where etcd has it");
     cluster.members.kill(0);
     cluster.start(0, &flags);
-    while cluster.ctl_as(0, &anybody, &["get", "a"]) != ("a\n1\n".to_owned(), true) {
-        assert!(start.elapsed() < PATIENCE, "{}", cluster.members.layout.last_lines(0, 30));
-    }
+    let get = async || cluster.ctl_as(0, &anybody, &["get", "a"]);
+    poll("it is read", get, |(well, said)| *well && said == "a\n1\n").await;
     assert_eq!(fs::read(&made).expect("it is still there"), before);
 }
 
 const NOT_TLS: &str = "tls: first record does not look like a TLS handshake";
 
 /// Reads until the connection ends, which must be soon.
-fn read_to_end(stream: &mut TcpStream) -> Vec<u8> {
+pub(super) fn read_to_end(stream: &mut TcpStream) -> Vec<u8> {
     stream.set_read_timeout(Some(Duration::from_secs(20))).expect("a timeout above 0");
     let mut all = Vec::new();
     if let Err(error) = stream.read_to_end(&mut all) {

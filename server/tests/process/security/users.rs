@@ -1,24 +1,26 @@
 //! Tests of users, roles, tokens and permissions through gRPC, with real processes.
 
-use std::time::Duration;
-
 use holdfast_client::client::Queue;
 use holdfast_etcd_peer::report::{Addition, Question};
 use holdfast_net::proto::stub::Raw;
-use pb::watch_request::RequestUnion;
 use pb::{AuthClient, KvClient, LeaseClient, MaintenanceClient, WatchClient};
 use prost::Message;
+use tonic::codegen::tokio_stream::{self, Stream, StreamExt};
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
+use crate::api::streams::{create, watch};
 use crate::proto::{authpb, etcdserverpb as pb};
-use crate::rig::{Cluster, Server, ctl, get, has_all, http_get, put, refused, run};
+use crate::rig::{
+    Cluster, Server, ctl, free_port, get, has_all, http_get, poll, put, refused, run,
+};
 
 /// The cheapest password hashes.
 const CHEAP: &[&str] = &["--bcrypt-cost=4"];
 
-const DENIED: &str = "etcdserver: permission denied";
+pub(super) const DENIED: &str = "etcdserver: permission denied";
+pub(super) const NAMELESS: &str = "etcdserver: user name is empty";
 
 pub(crate) fn with<T>(token: &str, request: T) -> Request<T> {
     let mut request = Request::new(request);
@@ -78,24 +80,18 @@ async fn a_login_is_needed_and_permissions_are_checked() {
     let server = Server::start("users", CHEAP).await;
     let channel = server.channel().await;
     let mut kv = server.kv().await;
-    refused(
-        log_in(&channel, "root", "r").await,
-        Code::FailedPrecondition,
-        "etcdserver: authentication is not enabled",
-    );
+    let text = "etcdserver: authentication is not enabled";
+    refused(log_in(&channel, "root", "r").await, Code::FailedPrecondition, text);
     populate(&channel).await;
-    refused(kv.put(put("a", "1")).await, Code::InvalidArgument, "etcdserver: user name is empty");
-    refused(kv.range(get("a")).await, Code::InvalidArgument, "etcdserver: user name is empty");
+    refused(kv.put(put("a", "1")).await, Code::InvalidArgument, NAMELESS);
+    refused(kv.range(get("a")).await, Code::InvalidArgument, NAMELESS);
     for token in ["x", "abcdefghijklmnop.1", "Bearer abcdefghijklmnop.1"] {
         let text = "etcdserver: invalid auth token";
         refused(kv.range(with(token, get("a"))).await, Code::Unauthenticated, text);
         refused(kv.put(with(token, put("a", "1"))).await, Code::Unauthenticated, text);
     }
-    refused(
-        log_in(&channel, "bob", "x").await,
-        Code::InvalidArgument,
-        "etcdserver: authentication failed, invalid user ID or password",
-    );
+    let text = "etcdserver: authentication failed, invalid user ID or password";
+    refused(log_in(&channel, "bob", "x").await, Code::InvalidArgument, text);
     let bob = log_in(&channel, "bob", "b").await.expect("the right password");
     let (letters, index) = bob.split_once('.').expect("a dot");
     assert!(letters.len() == 16 && letters.bytes().all(|byte| byte.is_ascii_alphabetic()), "{bob}");
@@ -106,11 +102,7 @@ async fn a_login_is_needed_and_permissions_are_checked() {
     refused(kv.range(with(&bob, get("c"))).await, Code::PermissionDenied, DENIED);
     let mut maintenance = MaintenanceClient::new(channel.clone());
     maintenance.status(with(&bob, pb::StatusRequest {})).await.expect("anybody who says who");
-    refused(
-        maintenance.status(pb::StatusRequest {}).await,
-        Code::InvalidArgument,
-        "etcdserver: user name is empty",
-    );
+    refused(maintenance.status(pb::StatusRequest {}).await, Code::InvalidArgument, NAMELESS);
     let port = server.layout.ports[0].0;
     assert!(http_get(port, "/health").contains(r#""health":"true""#), "health asks as root");
 
@@ -135,7 +127,7 @@ async fn a_login_is_needed_and_permissions_are_checked() {
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn with_authentication_on_metrics_show_keys_only_to_operators() {
-    let spare = Server::prepare("usage-port", &[]).layout.ports[0].0;
+    let spare = free_port();
     let flag = format!("--listen-metrics-urls=http://127.0.0.1:{spare}");
     let server = Server::start("usage", &[CHEAP[0], "--metrics-key-names", &flag]).await;
     let clients = server.layout.ports[0].0;
@@ -181,15 +173,9 @@ async fn a_stream_has_the_permissions_of_the_user_who_opened_it() {
     populate(&channel).await;
     let bob = log_in(&channel, "bob", "b").await.expect("the right password");
     let root = log_in(&channel, "root", "r").await.expect("the right password");
-    let create = |key: &str| pb::WatchRequest {
-        request_union: Some(RequestUnion::CreateRequest(pb::WatchCreateRequest {
-            key: key.to_owned().into(),
-            ..Default::default()
-        })),
-    };
-    let requests = tokio_stream_of(vec![create("a"), create("z")]);
-    let mut watch = WatchClient::new(channel.clone());
-    let mut told = watch.watch(with(&bob, requests)).await.expect("opens").into_inner();
+    let requests = tokio_stream_of(vec![create(watch("a", 0)), create(watch("z", 0))]);
+    let told = WatchClient::new(channel.clone()).watch(with(&bob, requests)).await;
+    let mut told = told.expect("opens").into_inner();
     let first = told.message().await.expect("goes on").expect("says something");
     assert!(first.created && !first.canceled, "{first:?}");
     let second = told.message().await.expect("goes on").expect("says something");
@@ -225,16 +211,9 @@ async fn a_stream_has_the_permissions_of_the_user_who_opened_it() {
     refused(lease.lease_revoke(with(&bob, revoke)).await, Code::PermissionDenied, DENIED);
 }
 
-pub(crate) fn tokio_stream_of<T>(
-    items: Vec<T>,
-) -> impl tonic::codegen::tokio_stream::Stream<Item = T>
-where
-    T: Send + 'static,
-{
+pub(crate) fn tokio_stream_of<T: Send + 'static>(items: Vec<T>) -> impl Stream<Item = T> {
     // Keep the request stream open, or the member would end the call after its last answer.
-    let pending = tonic::codegen::tokio_stream::pending();
-    use tonic::codegen::tokio_stream::StreamExt;
-    tonic::codegen::tokio_stream::iter(items).chain(pending)
+    tokio_stream::iter(items).chain(tokio_stream::pending())
 }
 
 #[tokio::test]
@@ -263,16 +242,11 @@ async fn a_token_is_valid_on_every_member_until_that_member_restarts() {
     let channel = cluster.channel(2).await;
     let mut kv = KvClient::new(channel.clone());
     let text = "etcdserver: invalid auth token";
-    let answer = loop {
-        let answer = kv.range(with(&bob, get("a"))).await;
-        // Unavailable until the member knows a leader, and has caught up with the state of
-        // authentication.
-        match &answer {
-            Err(status) if status.code() == Code::Unavailable => {}
-            _ => break answer,
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    };
+    // Unavailable until the member knows a leader, and has caught up with the state of
+    // authentication.
+    let ask = async || kv.range(with(&bob, get("a"))).await;
+    let is_unavailable = |status: &Status| status.code() == Code::Unavailable;
+    let answer = poll("it is available", ask, |it| !it.as_ref().is_err_and(is_unavailable)).await;
     refused(answer, Code::Unauthenticated, text);
     let again = log_in(&channel, "bob", "b").await.expect("the right password");
     kv.range(with(&again, get("a"))).await.expect("bob may");

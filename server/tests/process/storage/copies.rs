@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::member_folder::{files, text};
 use crate::proto::etcdserverpb::KvClient;
-use crate::rig::{Cluster, Server, has_all, put, range, revision, run, util};
+use crate::rig::{Cluster, Server, has_all, put, range, read, revision, run, util, util_fails};
 
 type Backup = BTreeMap<PathBuf, Vec<u8>>;
 
@@ -21,8 +21,8 @@ async fn write(kv: &mut KvClient, keys: std::ops::Range<u32>) {
     }
 }
 
-async fn count(mut kv: KvClient) -> i64 {
-    kv.range(range("key-", "key.")).await.expect("is read").into_inner().count
+async fn count(kv: KvClient) -> i64 {
+    read(&kv, range("key-", "key.")).await.count
 }
 
 /// Rewrites a key until a checkpoint has all earlier writes.
@@ -60,8 +60,7 @@ async fn copied_while_running(name: &str) -> (Server, Backup) {
     let mut backup = files(&server.layout.member_dir(0));
     write(&mut server.kv().await, 10..20).await;
     // A start writes the file `wal/end`.
-    server.kill();
-    server.restart().await;
+    server.kill_and_restart().await;
     server.kill();
     add_witness(&mut backup, &server.layout.member_dir(0));
     for path in files(&server.layout.member_dir(0)).keys().filter(|it| !backup.contains_key(*it)) {
@@ -75,19 +74,11 @@ async fn copied_while_running(name: &str) -> (Server, Backup) {
 async fn the_copy_of_a_running_member_starts_above_the_revisions_of_its_original() {
     let (mut server, backup) = copied_while_running("copy-running").await;
     unpack(&backup, false);
-    has_all(
-        &util(&["check", &text(&server.layout.data_dir(0))]),
-        &["damaged places: 0", "from a copy"],
-    );
+    let data_dir = text(&server.layout.data_dir(0));
+    has_all(&util(&["check", &data_dir]), &["damaged places: 0", "from a copy"]);
     let into = text(&server.layout.dir.join("restored"));
-    has_all(
-        &run(
-            "util",
-            &["snapshot", "restore", &text(&server.layout.data_dir(0)), "--data-dir", &into],
-        )
-        .1,
-        &["revision 11"],
-    );
+    let (_, said) = run("util", &["snapshot", "restore", &data_dir, "--data-dir", &into]);
+    has_all(&said, &["revision 11"]);
     server.restart().await;
     assert_eq!(count(server.kv().await).await, 10);
     let raised = revision(&server);
@@ -201,8 +192,7 @@ async fn a_copy_does_not_hide_a_gap_in_the_log() {
         let hit = blocks.find(|block| block.windows(7).any(|bytes| bytes == key));
         hit.expect("the log has the key").fill(0);
         unpack(&backup, false);
-        let (is_whole, said) = run("util", &["check", &data_dir]);
-        assert!(!is_whole && said.contains(outcome), "{said}");
+        util_fails(&["check", &data_dir], outcome);
     }
     fs::remove_file(&server.segments()[0]).expect("is removed");
     has_all(&server.refuses(), &["cannot recover the log", ACCEPT]);
@@ -211,17 +201,14 @@ async fn a_copy_does_not_hide_a_gap_in_the_log() {
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn three_copies_of_running_members_elect_a_leader_that_raises_the_revision() {
-    let mut cluster = Cluster::with_flags("copy-three", 3, &[]);
-    cluster.start_missing();
-    cluster.wait_until_ready().await.expect("they answer");
-    let mut kv = KvClient::new(cluster.channel(0).await);
+    let mut cluster = Cluster::running("copy-three", 3, &[]).await;
+    let mut kv = cluster.kv(0).await;
     write(&mut kv, 0..10).await;
     let members = [0, 1, 2].map(|at| cluster.layout.member_dir(at));
     let mut backups = members.each_ref().map(|member| files(member));
     write(&mut kv, 10..20).await;
     (0..3).for_each(|at| cluster.kill(at));
-    cluster.start_missing();
-    cluster.wait_until_ready().await.expect("they answer");
+    cluster.run_missing().await;
     (0..3).for_each(|at| cluster.kill(at));
     for (backup, member) in backups.iter_mut().zip(&members) {
         add_witness(backup, member);
@@ -233,9 +220,8 @@ async fn three_copies_of_running_members_elect_a_leader_that_raises_the_revision
         cluster.says(at, "starts from a copy").await;
         cluster.kill(at);
     }
-    cluster.start_missing();
-    cluster.wait_until_ready().await.expect("they answer");
-    assert_eq!(count(KvClient::new(cluster.channel(1).await)).await, 10);
+    cluster.run_missing().await;
+    assert_eq!(count(cluster.kv(1).await).await, 10);
     let raised = cluster.revision(1).await;
     assert!(raised > RAISED, "{raised}");
 

@@ -5,11 +5,10 @@ use std::net::TcpStream;
 use std::process::Command;
 use std::time::Duration;
 
-use holdfast_jepsen::harness::free_port;
 use pb::KvClient;
 
 use crate::proto::etcdserverpb as pb;
-use crate::rig::{Cluster, has_all, put, range};
+use crate::rig::{Cluster, free_port, has_all, put, put_patiently, range, read};
 
 /// Starts a member whose hard limit of open files is `limit`.
 fn start_limited(cluster: &mut Cluster, at: usize, limit: u32, flags: &[&str]) {
@@ -39,7 +38,7 @@ async fn a_limit_that_is_too_low_is_refused_with_the_number_that_suffices() {
 async fn floods_of_connections_stop_neither_the_disk_nor_a_peer() {
     let flags = ["--edge-threads=1", "--snapshot-count=5"];
     let mut cluster = Cluster::with_flags("limit-floods", 2, &flags);
-    let [metrics, http] = [(); 2].map(|()| free_port().expect("a port is free"));
+    let [metrics, http] = [(); 2].map(|()| free_port());
     let metrics_flag = format!("--listen-metrics-urls=http://127.0.0.1:{metrics}");
     let http_flag = format!("--listen-client-http-urls=http://127.0.0.1:{http}");
     start_limited(&mut cluster, 0, 64, &[&metrics_flag, &http_flag]);
@@ -58,14 +57,9 @@ async fn floods_of_connections_stop_neither_the_disk_nor_a_peer() {
     cluster.leader().await.expect("the peer has connected");
     let value = "v".repeat(20_000);
     for key in 0..100 {
-        let mut failures = 0;
-        while let Err(status) = kv.put(put(&format!("key-{key}"), &value)).await {
-            failures += 1;
-            assert!(failures < 5, "{status}");
-        }
+        put_patiently(&mut kv, put(&format!("key-{key}"), &value)).await;
     }
-    let answer = kv.range(range("key-", "key.")).await.expect("it is read");
-    assert_eq!(answer.into_inner().kvs.len(), 100);
+    assert_eq!(read(&kv, range("key-", "key.")).await.kvs.len(), 100);
     let said = cluster.says(0, "saved snapshot").await;
     let warnings = said.matches("refusing new connections").count();
     assert!((3..=6).contains(&warnings), "{said}");

@@ -4,16 +4,16 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use holdfast_jepsen::harness::Signal;
-use pb::watch_request::RequestUnion;
 use pb::{KvClient, MaintenanceClient, WatchClient};
-use tonic::codegen::tokio_stream::{self, StreamExt};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::repair::{Damage, inflict, place};
+use crate::api::streams;
 use crate::proto::etcdserverpb as pb;
 use crate::proto::stub::Streaming;
-use crate::rig::{Cluster, get, has_all, http_get, put};
+use crate::rig::{Cluster, get, has_all, http_get, next_message, put};
+use crate::security::users::tokio_stream_of;
 
 /// The first put has the revision 2.
 const KEYS: i64 = 60;
@@ -23,8 +23,7 @@ async fn with_damaged_value(name: &str, size: usize) -> Cluster {
     let mut cluster = Cluster::prepare(name, size);
     // One checkpoint has most keys, in one file.
     cluster.layout.flags.push("--snapshot-count=50".into());
-    cluster.start_missing();
-    let mut kv = KvClient::new(cluster.wait_until_ready().await.expect("it starts").remove(0));
+    let mut kv = KvClient::new(cluster.run_missing().await.remove(0));
     for number in 0..KEYS {
         let key = format!("key-{number}");
         kv.put(put(&key, &key.repeat(200))).await.expect("it is put");
@@ -41,29 +40,16 @@ async fn with_damaged_value(name: &str, size: usize) -> Cluster {
 /// Opens one stream with watchers of all keys. Each is given as its start revision, and whether it
 /// wants previous values. Their ids count from 0.
 async fn watch(channel: Channel, watchers: &[(i64, bool)]) -> Streaming<pb::WatchResponse> {
-    let create = |&(start_revision, prev_kv): &(i64, bool)| {
-        let (key, range_end) = ("key-".into(), "key.".into());
-        let create = pb::WatchCreateRequest {
-            key,
-            range_end,
-            start_revision,
-            prev_kv,
-            ..Default::default()
-        };
-        pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
-    };
-    let requests: Vec<_> = watchers.iter().map(create).collect();
-    let requests = tokio_stream::iter(requests).chain(tokio_stream::pending());
-    let opened = WatchClient::new(channel).watch(requests).await;
+    let requests = watchers.iter().map(|&(start, prev_kv)| {
+        let first = streams::watch("key-", start);
+        streams::create(pb::WatchCreateRequest { range_end: "key.".into(), prev_kv, ..first })
+    });
+    let opened = WatchClient::new(channel).watch(tokio_stream_of(requests.collect())).await;
     let mut responses = opened.expect("it opens").into_inner();
     for _ in watchers {
-        assert!(next(&mut responses).await.created);
+        assert!(next_message(&mut responses).await.created);
     }
     responses
-}
-
-async fn next(responses: &mut Streaming<pb::WatchResponse>) -> pb::WatchResponse {
-    responses.message().await.expect("the stream goes on").expect("it has no end")
 }
 
 async fn save(channel: Channel) -> Result<Vec<u8>, Status> {
@@ -104,7 +90,7 @@ async fn backups_hashes_and_watches_wait_for_the_repair() {
     }
     let mut revisions = Vec::new();
     while revisions.len() < KEYS as usize {
-        let response = next(&mut responses).await;
+        let response = next_message(&mut responses).await;
         assert!(!response.canceled, "{response:?}");
         revisions
             .extend(response.events.iter().flat_map(|event| &event.kv).map(|kv| kv.mod_revision));
@@ -122,15 +108,15 @@ async fn a_value_that_stays_damaged_cancels_only_the_watchers_that_need_it() {
     let mut responses = watch(channel.clone(), &[(0, false), (2, false), (0, true)]).await;
     let mut kv = KvClient::new(channel);
     kv.put(put("key-0", "new")).await.expect("it is put");
-    let first = next(&mut responses).await;
+    let first = next_message(&mut responses).await;
     assert_eq!((first.watch_id, first.events.len()), (0, 1));
     for id in [1, 2] {
-        let response = next(&mut responses).await;
+        let response = next_message(&mut responses).await;
         assert_eq!((response.watch_id, response.canceled), (id, true), "{response:?}");
         has_all(&response.cancel_reason, &["DataLoss", "damaged", "another member"]);
     }
     kv.put(put("key-1", "new")).await.expect("it is put");
-    let last = next(&mut responses).await;
+    let last = next_message(&mut responses).await;
     assert_eq!((last.watch_id, last.events.len()), (0, 1));
     let refused = backup.await.expect("it does not panic").expect_err("it lacks a value");
     assert_eq!(refused.code(), Code::DataLoss);
@@ -151,8 +137,7 @@ async fn a_member_without_its_key_index_answers_probes_and_lets_calls_wait() {
     };
     cluster.channel(0).await;
     probes("it has no leader");
-    cluster.start_missing();
-    let mut kv = KvClient::new(cluster.wait_until_ready().await.expect("it starts").remove(0));
+    let mut kv = KvClient::new(cluster.run_missing().await.remove(0));
     for _ in 0..20 {
         kv.put(put("key", "value")).await.expect("it is put");
     }
@@ -163,7 +148,7 @@ async fn a_member_without_its_key_index_answers_probes_and_lets_calls_wait() {
     }
     cluster.start(0);
     // Without its state the member would answer these reads with no key.
-    let mut kv = KvClient::new(cluster.channel(0).await);
+    let mut kv = cluster.kv(0).await;
     let local = pb::RangeRequest { serializable: true, ..get("key") };
     let read = tokio::spawn(async move { kv.range(local).await });
     let mut gateway = TcpStream::connect(("127.0.0.1", port)).expect("it listens");

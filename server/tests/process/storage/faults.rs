@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use holdfast_jepsen::harness::Signal;
+use holdfast_storage::disk::rename_file;
 
 use crate::rig::{Cluster, Server, get, has_all, put, range};
 
@@ -79,8 +80,7 @@ async fn a_log_with_a_flipped_bit_in_a_durable_batch_is_refused() {
     has_all(&said, &[&place, &at.to_string(), "is damaged now", "lost", "restore"]);
     flip(&segment, at + 140);
     server.restart().await;
-    let answer = server.kv().await.range(range("key-", "key.")).await.expect("is read");
-    assert_eq!(answer.into_inner().count, 40, "refusing has changed nothing");
+    assert_eq!(server.read(range("key-", "key.")).await.count, 40, "refusing has changed nothing");
 }
 
 #[tokio::test]
@@ -118,8 +118,7 @@ async fn a_log_that_has_lost_its_file_or_its_end_is_refused() {
     fs::create_dir_all(folder).expect("is made");
     fs::write(&segment, whole).expect("is written");
     server.restart().await;
-    let answer = server.kv().await.range(range("key-", "key.")).await.expect("is read");
-    assert_eq!(answer.into_inner().count, 40, "refusing has changed nothing");
+    assert_eq!(server.read(range("key-", "key.")).await.count, 40, "refusing has changed nothing");
 }
 
 #[tokio::test]
@@ -146,8 +145,11 @@ async fn a_torn_last_batch_is_cut_off_and_reported() {
     server.restart().await;
     let line = server.line("the log was cut before batch").await;
     has_all(&line, &[r#""level":"warn""#, &place(&server, &segment)]);
-    let answer = server.kv().await.range(range("key-", "key.")).await.expect("is read");
-    assert_eq!(answer.into_inner().count, 40, "what was acknowledged lies before the last batch");
+    assert_eq!(
+        server.read(range("key-", "key.")).await.count,
+        40,
+        "what was acknowledged lies before the last batch"
+    );
 }
 
 #[tokio::test]
@@ -184,7 +186,6 @@ async fn a_member_can_restart_right_after_a_kill() {
 }
 
 #[tokio::test]
-#[expect(clippy::disallowed_methods, reason = "no power fails between two lines of a test")]
 async fn a_directory_of_another_member_is_refused() {
     let mut cluster = Cluster::with_flags("swapped", 2, &[]);
     cluster.start_missing();
@@ -194,7 +195,7 @@ async fn a_directory_of_another_member_is_refused() {
     cluster.kill_together(&[0, 1]);
     let layout = cluster.layout.clone();
     fs::remove_dir_all(layout.data_dir(0)).expect("is removed");
-    fs::rename(layout.data_dir(1), layout.data_dir(0)).expect("is moved");
+    rename_file(&layout.data_dir(1), &layout.data_dir(0)).expect("is moved");
     fs::remove_file(layout.log(0)).expect("is removed");
     cluster.start(0);
     let said = cluster.ends(0, 1);
@@ -222,6 +223,9 @@ async fn an_empty_member_with_the_cluster_state_existing_founds_no_cluster() {
     let other = "--initial-cluster=other=http://127.0.0.1:1";
     server.layout.flags = ["--initial-cluster-state=existing", other].map(String::from).to_vec();
     server.restart().await;
-    let answer = server.kv().await.range(get("a")).await.expect("is read").into_inner();
-    assert_eq!(answer.count, 1, "with data these flags are ignored, as by etcd");
+    assert_eq!(
+        server.read(get("a")).await.count,
+        1,
+        "with data these flags are ignored, as by etcd"
+    );
 }

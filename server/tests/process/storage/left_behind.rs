@@ -2,16 +2,14 @@
 
 use std::fs::File;
 use std::io;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use holdfast_jepsen::harness::free_port;
 use holdfast_storage::test_aids::skipped;
 use tokio::net::{TcpStream, UnixStream};
 
 use super::small_volumes::{MAY_NOT_MOUNT, Small, catches_up, compact, noise};
 use crate::proto::etcdserverpb as pb;
-use crate::proto::etcdserverpb::KvClient;
-use crate::rig::{Cluster, delete, has_all, http_get, run};
+use crate::rig::{Cluster, delete, free_port, has_all, http_get, run, within};
 
 #[tokio::test]
 async fn a_full_member_looks_dead_until_deletes_have_made_room_for_a_snapshot() {
@@ -19,17 +17,13 @@ async fn a_full_member_looks_dead_until_deletes_have_made_room_for_a_snapshot() 
     let mut cluster = Cluster::with_flags("left-behind", 3, &flags);
     let (volume, port) = (cluster.layout.data_dir(2), cluster.layout.ports[2].0);
     let Some(_small) = Small::mount(&volume, 128) else { return skipped(MAY_NOT_MOUNT) };
-    let metrics = free_port().expect("a port is free");
-    let (mut command, socket) = (cluster.command(2), cluster.layout.dir.join("socket"));
-    command.arg(format!(
-        "--listen-client-urls={},unix://{}",
-        cluster.client_url(2),
-        socket.display()
-    ));
-    cluster.start_as(2, command.arg(format!("--listen-metrics-urls=http://127.0.0.1:{metrics}")));
-    cluster.start_missing();
-    cluster.wait_until_ready().await.expect("they answer");
-    let mut kv = KvClient::new(cluster.channel(0).await);
+    let metrics = free_port();
+    let socket = cluster.layout.dir.join("socket");
+    let urls =
+        format!("--listen-client-urls={},unix://{}", cluster.client_url(2), socket.display());
+    cluster.start_with(2, &[&urls, &format!("--listen-metrics-urls=http://127.0.0.1:{metrics}")]);
+    cluster.run_missing().await;
+    let mut kv = cluster.kv(0).await;
     for nth in 0..60 {
         kv.put(noise(&format!("key-{nth:02}"), 1_000_000)).await.expect("is put");
     }
@@ -63,11 +57,8 @@ async fn a_full_member_looks_dead_until_deletes_have_made_room_for_a_snapshot() 
     kv.delete_range(most).await.expect("is deleted");
     compact(&mut kv).await;
     cluster.says(2, "has removed its outdated state").await;
-    let end = Instant::now() + cluster.patience + Duration::from_secs(30);
-    while TcpStream::connect(("127.0.0.1", port)).await.is_err() {
-        assert!(Instant::now() < end, "the port stays closed: {}", cluster.log_excerpt(2));
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    let is_open = async || TcpStream::connect(("127.0.0.1", port)).await.is_ok();
+    within(cluster.patience + Duration::from_secs(30), "the port opens", is_open).await;
     catches_up(&cluster, 2, &mut kv).await;
     assert!(!cluster.layout.log_text(2).contains("damage"), "{}", cluster.log_excerpt(2));
 }

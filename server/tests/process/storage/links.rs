@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use super::member_folder::{files, text};
-use crate::rig::{Server, ctl, has_all, run, util};
+use crate::rig::{Server, ctl, has_all, util, util_fails};
 
 /// Runs a line of the shell in the test's folder. `$D` is the data directory.
 fn sh(server: &Server, line: &str) {
@@ -54,8 +54,7 @@ async fn no_tool_reads_a_copy_with_the_log_of_its_original() {
         vec!["check", &backup],
         vec!["salvage", &backup],
     ] {
-        let (succeeded, said) = run("util", &args);
-        assert!(!succeeded && said.contains("seems to be a copy"), "{args:?}: {said}");
+        util_fails(&args, "seems to be a copy");
     }
     sh(&server, "ln -sfn ../../backup-log backup/member/wal");
     has_all(&util(&["check", &backup]), &["damaged places: 0"]);

@@ -9,12 +9,13 @@
 //! `good`: for `m1` alone, and as one of three members. The log's trailing zeros are cut.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs;
 use std::path::{Path, PathBuf};
 
+use holdfast_jepsen::harness::gunzip;
 use holdfast_storage::disk::rename_file;
 
-use crate::rig::{Server, ctl, has_all, run, util};
+use crate::rig::{Server, ctl, has_all, run, util, util_fails};
 
 /// The files below a folder, and their bytes.
 pub(super) fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
@@ -28,11 +29,10 @@ pub(super) fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 
 pub(crate) fn unpack(fixture: &str, into: &Path) {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(fixture);
-    for (packed, bytes) in files(&folder) {
+    for packed in files(&folder).keys() {
         let file = into.join(packed.strip_prefix(&folder).expect("is below")).with_extension("");
         fs::create_dir_all(file.parent().expect("is in a folder")).expect("is made");
-        let mut unpacked = flate2::read::GzDecoder::new(&bytes[..]);
-        std::io::copy(&mut unpacked, &mut File::create(file).expect("is made")).expect("is whole");
+        fs::write(file, gunzip(packed)).expect("is written");
     }
 }
 
@@ -214,10 +214,8 @@ async fn an_old_member_folder_is_refused_while_its_wal_dir_has_the_log_of_other_
     rename_file(&member, &old).expect("is moved");
     assert_eq!(state(&mut server).await, "");
     let wanted = ["belongs to other data", "fast/replaced"];
-    let (succeeded, said) =
-        run("util", &["snapshot", "restore", &text(&old), "--data-dir", &text(&target)]);
-    assert!(!succeeded, "{said}");
-    has_all(&said, &wanted);
+    let restore = ["snapshot", "restore", &text(&old), "--data-dir", &text(&target)];
+    has_all(&util_fails(&restore, wanted[0]), &wanted);
     delete_member(&server);
     rename_file(&old, &member).expect("is moved");
     has_all(&server.refuses(), &wanted);
@@ -326,8 +324,7 @@ async fn the_tools_read_a_stopped_member_and_change_nothing() {
     for path in &paths {
         let restore = ["snapshot", "restore", path, "--data-dir", &target];
         for args in [&["snapshot", "status", path][..], &["hashkv", path], &restore] {
-            let (succeeded, said) = run("util", args);
-            assert!(!succeeded && said.contains("a member is still running"), "{said}");
+            util_fails(args, "a member is still running");
         }
     }
     server.kill();
@@ -353,8 +350,7 @@ async fn the_tools_read_a_stopped_member_and_change_nothing() {
     fs::remove_dir_all(member.join("wal")).expect("is removed");
     let other = text(&server.layout.dir.join("without-log"));
     let restore = ["snapshot", "restore", &paths[0], "--data-dir", &other, "--skip-hash-check"];
-    let (succeeded, said) = run("util", &restore[..5]);
-    assert!(!succeeded && said.contains("With --skip-hash-check"), "{said}");
+    util_fails(&restore[..5], "With --skip-hash-check");
     let said = util(&restore);
     has_all(&said, &["Warning: ", "All changes after revision", "does not record the time"]);
 }
@@ -381,6 +377,5 @@ async fn status_refuses_a_snapshot_with_a_wrong_checksum() {
     let value = bytes.windows(4).position(|part| part == b"good").expect("the value is there");
     bytes[value] = b'f';
     fs::write(&snapshot, bytes).expect("is written");
-    let (succeeded, said) = run("util", &["snapshot", "status", &snapshot]);
-    assert!(!succeeded && said.contains("the snapshot is damaged: its checksum is"), "{said}");
+    util_fails(&["snapshot", "status", &snapshot], "the snapshot is damaged: its checksum is");
 }

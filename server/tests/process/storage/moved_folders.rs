@@ -1,22 +1,21 @@
 //! Tests of folders that are moved, swapped or deleted while their member runs.
 
 use std::fs;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use holdfast_storage::disk::rename_file;
 use tonic::Code;
 
 use super::member_folder::{files, text};
 use crate::proto::v3lockpb as lpb;
-use crate::rig::{Server, ctl, has_all, http_get, put, range, refused, run, util};
+use crate::rig::{
+    Server, ctl, has_all, http_get, poll, put, range, refused, run, until_count, util,
+};
 
 /// Waits until `/readyz` succeeds, or until it fails.
 async fn becomes(server: &Server, is_ready: bool) {
-    let began = Instant::now();
-    while http_get(server.layout.ports[0].0, "/readyz").starts_with("HTTP/1.1 200") != is_ready {
-        assert!(began.elapsed() < server.patience, "{}", server.said());
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    let readyz = async || http_get(server.layout.ports[0].0, "/readyz");
+    poll("/readyz changes", readyz, |page| page.starts_with("HTTP/1.1 200") == is_ready).await;
 }
 
 async fn refuses_writes(server: &mut Server) {
@@ -39,15 +38,8 @@ async fn moving_a_restore_in_under_a_running_member_damages_neither() {
     let member = server.layout.member_dir(0);
     ctl(&server, &["put", "state", "saved"]);
     ctl(&server, &["snapshot", "save", &text(&backup)]);
-    util(&[
-        "snapshot",
-        "restore",
-        &text(&backup),
-        "--data-dir",
-        &text(&staging),
-        "--name=m1",
-        "--initial-cluster=m1=http://localhost:2380",
-    ]);
+    let restore = ["snapshot", "restore", &text(&backup), "--data-dir", &text(&staging)];
+    util(&[&restore[..], &["--name=m1", "--initial-cluster=m1=http://localhost:2380"]].concat());
     ctl(&server, &["put", "state", "later"]);
     let mut kv = server.kv().await;
     rename_file(&member, &aside).expect("is moved");
@@ -85,8 +77,7 @@ async fn a_member_serves_only_while_none_of_its_folders_is_moved_away() {
         becomes(&server, true).await;
         ctl(&server, &["put", "state", &text(&folder)]);
     }
-    server.kill();
-    server.restart().await;
+    server.kill_and_restart().await;
     assert!(state(&server).ends_with("log"));
     rename_file(&data, &aside).expect("is moved");
     refuses_writes(&mut server).await;
@@ -103,10 +94,7 @@ async fn fencing_does_not_report_a_waiting_lock_as_refused_and_ctl_names_the_fen
     let door = || lpb::LockRequest { name: "door".into(), lease: 0 };
     locks.lock(door()).await.expect("is free");
     let waiting = tokio::spawn(async move { locks.lock(door()).await });
-    let mut kv = server.kv().await;
-    while kv.range(range("door/", "door0")).await.expect("is read").into_inner().count < 2 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    until_count(&server.kv().await, range("door/", "door0"), 2).await;
     rename_file(&server.layout.member_dir(0), &server.layout.dir.join("aside")).expect("is moved");
     // The lock call has already written its key, so the error must not suggest that a retry is safe.
     refused(waiting.await.expect("no panic"), Code::Unavailable, "etcdserver: server stopped");

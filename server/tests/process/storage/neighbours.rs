@@ -5,7 +5,7 @@ use std::os::unix::fs::symlink;
 use std::process::Command;
 
 use super::member_folder::text;
-use crate::rig::{Server, ctl, has_all, run, util};
+use crate::rig::{Server, ctl, has_all, util, util_fails};
 
 #[tokio::test]
 async fn foreign_files_neither_block_a_start_nor_are_removed() {
@@ -26,8 +26,7 @@ async fn foreign_files_neither_block_a_start_nor_are_removed() {
     }
     server.restart().await;
     ctl(&server, &["put", "a", "1"]);
-    server.kill();
-    server.restart().await;
+    server.kill_and_restart().await;
     assert_eq!(ctl(&server, &["get", "a", "--print-value-only"]).trim(), "1");
     server.stop().await;
     util(&["check", &text(&server.layout.data_dir(0))]);
@@ -50,9 +49,7 @@ async fn the_folder_of_an_archive_is_neither_a_new_data_directory_nor_a_snapshot
     for folder in ["cdf818194e3a8c32/base", "cdf818194e3a8c32/2/base", "base"] {
         archive(folder);
         has_all(&server.refuses(), &["is the folder of an archive", &advice]);
-        let (works, said) =
-            run("util", &["snapshot", "restore", &text(&data_dir), "--data-dir", &new]);
-        assert!(!works && said.contains(&advice), "{said}");
+        util_fails(&["snapshot", "restore", &text(&data_dir), "--data-dir", &new], &advice);
         assert_eq!(fs::read_dir(&data_dir).expect("is read").count(), 1, "nothing is written");
         fs::remove_dir_all(&data_dir).expect("is removed");
     }

@@ -11,10 +11,12 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use pb::{KvClient, MaintenanceClient};
+use pb::MaintenanceClient;
 
 use crate::proto::etcdserverpb as pb;
-use crate::rig::{Cluster, Server, has_all, http_get, put, range, try_http_get};
+use crate::rig::{
+    Cluster, Server, has_all, http_get, poll, put, put_patiently, range, try_http_get,
+};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Damage {
@@ -39,52 +41,35 @@ impl Damaged {
             "--scrub-interval=500ms",
             "--scrub-bytes-per-second=1000000000",
         ];
-        let mut cluster = Cluster::with_flags(name, 3, &flags);
-        cluster.start_missing();
-        cluster.wait_until_ready().await.expect("it starts");
-        Damaged { cluster, expected: BTreeMap::new() }
+        Damaged { cluster: Cluster::running(name, 3, &flags).await, expected: BTreeMap::new() }
     }
 
     /// Writes enough for some checkpoints, and leaves entries after the last one.
     async fn write(&mut self) {
-        let mut kv = KvClient::new(self.cluster.channel(0).await);
+        let mut kv = self.cluster.kv(0).await;
         for _ in 0..130 {
             let key = format!("key-{:05}", self.expected.len());
             let value = key.repeat(100);
-            let mut failures = 0;
-            while let Err(status) = kv.put(put(&key, &value)).await {
-                failures += 1;
-                assert!(failures < 5, "{status}");
-            }
+            put_patiently(&mut kv, put(&key, &value)).await;
             self.expected.insert(key.into(), value.into());
         }
     }
 
-    fn metric(&self, at: usize, name: &str) -> u64 {
+    async fn metric(&self, at: usize, name: &str) -> u64 {
         // A member that waits for a snapshot closes its client port.
         let port = self.cluster.layout.client_address(at).port();
-        let answered = |_| {
-            let page = try_http_get(port, "/metrics").ok();
-            page.or_else(|| {
-                std::thread::sleep(Duration::from_millis(100));
-                None
-            })
-        };
-        let page = (0..300).find_map(answered).expect("the member opens its port");
+        let page = poll("the port opens", async || try_http_get(port, "/metrics"), Result::is_ok);
+        let page = page.await.expect("it is open");
         let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
         value.expect("is a metric").parse().expect("is a number")
     }
 
     /// Whether the member serves all keys. It must never serve anything else.
     async fn serves(&self, at: usize) -> bool {
-        let answer =
-            KvClient::new(self.cluster.channel(at).await).range(range("key-", "key.")).await;
+        let answer = self.cluster.kv(at).await.range(range("key-", "key.")).await;
         let Ok(answer) = answer else { return false };
-        let pairs = answer
-            .into_inner()
-            .kvs
-            .into_iter()
-            .map(|pair| (pair.key.to_vec(), pair.value.to_vec()));
+        let pairs = answer.into_inner().kvs.into_iter();
+        let pairs = pairs.map(|pair| (pair.key.to_vec(), pair.value.to_vec()));
         assert!(pairs.eq(self.expected.clone()), "member {at} serves wrong data");
         true
     }
@@ -110,7 +95,7 @@ impl Damaged {
         inflict(&file, offset, damage);
         self.cluster.start_missing();
         self.cluster.channel(at).await;
-        let passes = self.metric(at, "holdfast_scrub_passes_total");
+        let passes = self.metric(at, "holdfast_scrub_passes_total").await;
         for round in 0.. {
             assert!(
                 round < 300,
@@ -118,10 +103,10 @@ impl Damaged {
                 self.cluster.layout.last_lines(at, 30)
             );
             self.cluster.check_alive().expect("no member ends");
-            let is_scrubbed = self.metric(at, "holdfast_scrub_passes_total") >= passes + 2;
+            let is_scrubbed = self.metric(at, "holdfast_scrub_passes_total").await >= passes + 2;
             if self.serves(at).await
                 && is_scrubbed
-                && self.metric(at, "holdfast_damaged_places") == 0
+                && self.metric(at, "holdfast_damaged_places").await == 0
             {
                 break;
             }
@@ -131,14 +116,8 @@ impl Damaged {
         for member in 0..3 {
             assert!(self.serves(member).await, "{case:?}: member {member} does not serve");
             let mut maintenance = MaintenanceClient::new(self.cluster.channel(member).await);
-            hashes.push(
-                maintenance
-                    .hash_kv(pb::HashKvRequest::default())
-                    .await
-                    .expect("is hashed")
-                    .into_inner()
-                    .hash,
-            );
+            let hashed = maintenance.hash_kv(pb::HashKvRequest::default()).await;
+            hashes.push(hashed.expect("is hashed").into_inner().hash);
         }
         assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{case:?}: {hashes:?}");
         has_all(&http_get(self.cluster.layout.client_address(at).port(), "/readyz"), &["200 OK"]);
@@ -194,8 +173,7 @@ async fn a_lone_member_starts_with_a_damaged_entry_that_its_checkpoint_includes(
     let (file, offset) = place(&member, ".seg", b"key-old").expect("the log has the entry");
     inflict(&file, offset, Damage::Bit);
     server.restart().await;
-    let answer = server.kv().await.range(range("key-", "key.")).await.expect("is read");
-    assert_eq!(answer.into_inner().count, 2);
+    assert_eq!(server.read(range("key-", "key.")).await.count, 2);
     has_all(&server.says("repaired damage").await, &["found damage in a file", "wal/"]);
 }
 
@@ -211,10 +189,8 @@ async fn a_lone_member_saves_its_data_when_its_log_is_removed_while_it_runs() {
     }
     has_all(&server.says("a checkpoint includes the entries").await, &["the file is gone"]);
     kv.put(put("key-after", "value")).await.expect("is put");
-    server.kill();
-    server.restart().await;
-    let answer = server.kv().await.range(range("key-", "key.")).await.expect("is read");
-    assert_eq!(answer.into_inner().count, 2);
+    server.kill_and_restart().await;
+    assert_eq!(server.read(range("key-", "key.")).await.count, 2);
 }
 
 #[tokio::test]

@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use holdfast_etcdfile::Database;
@@ -14,7 +13,9 @@ use holdfast_storage::disk::rename_file;
 
 use super::member_folder::{files, text, unpack};
 use crate::proto::etcdserverpb as pb;
-use crate::rig::{Server, binary, ctl, delete, has_all, put, range, scratch, util};
+use crate::rig::{
+    Server, ctl, ctl_lines, delete, has_all, holdfast, printed, put, range, scratch, txn, util,
+};
 
 mod archive;
 
@@ -22,9 +23,8 @@ type Pairs = BTreeMap<String, String>;
 
 /// Runs `holdfast util`. Returns the exit code, and the output in both streams.
 fn run_util(args: &[&str]) -> (i32, String) {
-    let output = Command::new(binary()).arg("util").args(args).output().expect("the binary runs");
-    let said = String::from_utf8([output.stdout, output.stderr].concat()).expect("it is text");
-    (output.status.code().expect("it has no signal"), said)
+    let (code, said) = printed(holdfast(&["util"]).args(args));
+    (code.expect("it has no signal"), said)
 }
 
 /// A lone member, and the keys that it has acknowledged.
@@ -64,10 +64,9 @@ impl Lone {
 
     /// Puts the keys in one revision.
     async fn put_many(&mut self, keys: impl Iterator<Item = String>) {
-        let request = |put| Some(pb::request_op::Request::RequestPut(put));
-        let success = keys.map(|key| pb::RequestOp { request: request(self.note(&key, "bulk")) });
-        let txn = pb::TxnRequest { success: success.collect(), ..Default::default() };
-        self.server.kv().await.txn(txn).await.expect("is put");
+        let puts =
+            txn(keys.map(|key| pb::request_op::Request::RequestPut(self.note(&key, "bulk"))));
+        self.server.kv().await.txn(puts).await.expect("is put");
     }
 
     /// Stops the member with a checkpoint of all its writes.
@@ -252,6 +251,11 @@ impl Outcome {
         }
         &self.left_out
     }
+
+    /// Like `is`, for a salvage that succeeds with every key.
+    fn loses_nothing(&self, check_code: i32, check: &[&str]) {
+        assert!(self.is((check_code, 0), check, &["nothing is lost"]).is_empty());
+    }
 }
 
 fn name(file: &Path) -> String {
@@ -262,12 +266,7 @@ fn name(file: &Path) -> String {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn damaged_values_cost_only_their_keys() {
     let lone = Lone::with_history("salvage-values").await;
-    let whole = lone.examine(&[], &[]);
-    assert!(
-        whole
-            .is((0, 0), &["damaged places: 0", "a start succeeds"], &["nothing is lost"])
-            .is_empty()
-    );
+    lone.examine(&[], &[]).loses_nothing(0, &["damaged places: 0", "a start succeeds"]);
 
     let (file, offset) = lone.value(".values", HOSTILE);
     let bit = lone.examine(&[Damage::Bit((file.clone(), offset))], &[]);
@@ -334,18 +333,13 @@ async fn a_damaged_index_manifest_or_superblock_costs_no_key() {
     let [superblock, manifest, pages] =
         ["superblock", ".manifest", ".pages"].map(|kind| lone.files(kind).remove(0));
     let refused = ["a start is refused", "util salvage"];
-    let nothing = ["nothing is lost"];
     let copy = lone.examine(&[Damage::Bit((superblock.clone(), 16_400))], &[]);
-    assert!(
-        copy.is((2, 0), &["snap/db/superblock at offset 16384", "a start succeeds"], &nothing)
-            .is_empty()
-    );
+    copy.loses_nothing(2, &["snap/db/superblock at offset 16384", "a start succeeds"]);
     let outcome = lone.examine(&[Damage::Deleted(superblock)], &[]);
-    assert!(outcome.is((2, 0), &["snap/db/superblock", "a start succeeds"], &nothing).is_empty());
-    let outcome = lone.examine(&[Damage::Deleted(manifest)], &[]);
-    assert!(outcome.is((3, 0), &refused, &nothing).is_empty());
+    outcome.loses_nothing(2, &["snap/db/superblock", "a start succeeds"]);
+    lone.examine(&[Damage::Deleted(manifest)], &[]).loses_nothing(3, &refused);
     let leaf = lone.examine(&[Damage::Zeroes((pages.clone(), 4096))], &[]);
-    assert!(leaf.is((3, 0), &[".pages at offset 4096", refused[0]], &nothing).is_empty());
+    leaf.loses_nothing(3, &[".pages at offset 4096", refused[0]]);
 
     // One put in the log depends on the state. Without the tables, its outcome is uncertain.
     let unknown = ["users and roles may be missing or outdated", "authentication is OFF"];
@@ -372,13 +366,9 @@ async fn a_damaged_index_manifest_or_superblock_costs_no_key() {
 async fn a_damaged_log_costs_its_lost_entries() {
     let mut lone = Lone::with_history("salvage-log").await;
     let covered = lone.examine(&[Damage::Bit(lone.value(".seg", "third-000"))], &[]);
-    assert!(
-        covered
-            .is((2, 0), &[".seg at offset ", "a start succeeds"], &["nothing is lost"])
-            .is_empty()
-    );
+    covered.loses_nothing(2, &[".seg at offset ", "a start succeeds"]);
     let witness = lone.examine(&[Damage::Zeroes((lone.files("end").remove(0), 0))], &[]);
-    assert!(witness.is((2, 0), &["wal/end at offset 0"], &["nothing is lost"]).is_empty());
+    witness.loses_nothing(2, &["wal/end at offset 0"]);
 
     let victim = Damage::Bit(lone.value(".seg", "second-019"));
     let entry = lone.examine(std::slice::from_ref(&victim), &["--without-auth"]);
@@ -419,13 +409,11 @@ async fn no_snapshot_is_written_that_may_have_lost_its_authentication() {
     };
     is_refused_without(&lone, ".pages");
     lone.server.restart().await;
-    ctl(&lone.server, &["user", "add", "root:pw"]);
-    ctl(&lone.server, &["user", "grant-role", "root", "root"]);
-    ctl(&lone.server, &["auth", "enable"]);
+    ctl_lines(&lone.server, &["user add root:pw", "user grant-role root root", "auth enable"]);
     lone.kill().await;
     // Only the log knows of the user root.
     is_refused_without(&lone, ".seg");
-    assert!(lone.examine(&[], &[]).is((0, 0), &[], &["nothing is lost"]).is_empty());
+    lone.examine(&[], &[]).loses_nothing(0, &[]);
 }
 
 #[tokio::test]

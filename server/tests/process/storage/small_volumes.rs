@@ -13,7 +13,9 @@ use super::member_folder::text;
 use super::salvage::pairs_of;
 use crate::proto::etcdserverpb as pb;
 use crate::proto::etcdserverpb::KvClient;
-use crate::rig::{Cluster, Server, ctl, delete, get, has_all, put, range, run, util};
+use crate::rig::{
+    Cluster, Server, ctl, delete, get, has_all, poll, put, random_bytes, range, run, util, within,
+};
 
 pub(super) const MAY_NOT_MOUNT: &str = "this user may not mount a small file system";
 
@@ -39,10 +41,7 @@ impl Drop for Small {
 
 /// A put whose value cannot be compressed.
 pub(super) fn noise(key: &str, bytes: usize) -> pb::PutRequest {
-    let mut rng = Rng::new(1);
-    let mut value = vec![0; bytes];
-    value.chunks_exact_mut(8).for_each(|word| word.copy_from_slice(&rng.next().to_le_bytes()));
-    pb::PutRequest { value: value.into(), ..put(key, "") }
+    pb::PutRequest { value: random_bytes(&mut Rng::new(1), bytes), ..put(key, "") }
 }
 
 pub(super) async fn compact(kv: &mut KvClient) {
@@ -66,11 +65,10 @@ async fn churn(kv: &mut KvClient, bytes: usize, compactions: usize) {
 /// Waits until member `at` has applied everything that the member behind `kv` has.
 pub(super) async fn catches_up(cluster: &Cluster, at: usize, kv: &mut KvClient) {
     kv.put(put("last", "")).await.expect("is put");
-    let (mut own, begun) = (KvClient::new(cluster.channel(at).await), Instant::now());
-    while !own.range(get("last")).await.is_ok_and(|answer| answer.into_inner().count == 1) {
-        assert!(begun.elapsed() < cluster.patience, "{}", cluster.log_excerpt(at));
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    let mut own = cluster.kv(at).await;
+    let count = async || own.range(get("last")).await.map(|answer| answer.into_inner().count);
+    let what = format!("member {at} catches up");
+    poll(&what, count, |count| matches!(count, Ok(1))).await.expect("it has the key");
 }
 
 fn was_never_full(cluster: &Cluster) {
@@ -88,10 +86,9 @@ async fn a_cluster_on_64_mib_takes_writes_across_kills() {
     let Some(_small) = (0..3).map(mount).collect::<Option<Vec<_>>>() else {
         return skipped(MAY_NOT_MOUNT);
     };
-    cluster.start_missing();
-    cluster.wait_until_ready().await.expect("they answer");
+    cluster.run_missing().await;
     let leader = cluster.leader().await.expect("one leads");
-    let (mut kv, follower) = (KvClient::new(cluster.channel(leader).await), (leader + 1) % 3);
+    let (mut kv, follower) = (cluster.kv(leader).await, (leader + 1) % 3);
     // Between two kills, the follower gets less log than it is allowed to keep.
     for bytes in [1_500_000, 100_000].repeat(7) {
         churn(&mut kv, bytes, 1).await;
@@ -113,7 +110,7 @@ async fn a_snapshot_from_a_large_volume_fits_on_a_small_one() {
     };
     (0..2).for_each(|at| cluster.start(at));
     cluster.wait_until_ready().await.expect("they answer");
-    let mut kv = KvClient::new(cluster.channel(0).await);
+    let mut kv = cluster.kv(0).await;
     let value = noise("key", 1_500_000);
     for _ in 0..24 {
         kv.put(value.clone()).await.expect("is put");
@@ -158,9 +155,8 @@ async fn a_replaced_member_shortens_its_former_log_and_a_salvage_still_gets_ever
     let mut cluster = Cluster::with_flags("small-successor", 3, &["--auto-replace"]);
     let (volume, member) = (cluster.layout.data_dir(2), cluster.layout.member_dir(2));
     let Some(_small) = Small::mount(&volume, 160) else { return skipped(MAY_NOT_MOUNT) };
-    cluster.start_missing();
-    cluster.wait_until_ready().await.expect("they answer");
-    let mut kv = KvClient::new(cluster.channel(0).await);
+    cluster.run_missing().await;
+    let mut kv = cluster.kv(0).await;
     for nth in 0..40 {
         kv.put(noise(&format!("key-{nth}"), 1_000_000)).await.expect("is put");
     }
@@ -254,8 +250,7 @@ async fn a_full_disk_refuses_puts_until_keys_are_deleted() {
         let answer = kv.delete_range(delete("large-000")).await.expect("deletes go on");
         assert!(answer.into_inner().deleted <= 1);
     }
-    server.kill();
-    server.restart().await;
+    server.kill_and_restart().await;
     let mut kv = server.kv().await;
     let answer = kv.range(counted).await.expect("reads go on").into_inner();
     assert_eq!(answer.count, acknowledged - 1, "nothing acknowledged is lost");
@@ -264,11 +259,7 @@ async fn a_full_disk_refuses_puts_until_keys_are_deleted() {
     let all = pb::DeleteRangeRequest { range_end: "large.".into(), ..delete("large-") };
     kv.delete_range(all).await.expect("deletes go on");
     compact(&mut kv).await;
-    let begun = Instant::now();
-    while kv.put(put("a", "1")).await.is_err() {
-        assert!(begun.elapsed() < server.patience, "{}", server.said());
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    within(server.patience, "there is room", async || kv.put(put("a", "1")).await.is_ok()).await;
 }
 
 #[tokio::test]

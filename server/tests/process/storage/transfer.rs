@@ -6,7 +6,7 @@ use holdfast_core::support::rng::Rng;
 use pb::KvClient;
 
 use crate::proto::etcdserverpb as pb;
-use crate::rig::{Cluster, http_get, put, range};
+use crate::rig::{Cluster, http_get, put, put_patiently, random_bytes, range};
 
 const VALUES: u64 = 45;
 const VALUE_BYTES: u64 = 1 << 19;
@@ -22,20 +22,13 @@ fn stored(cluster: &Cluster, at: usize) -> u64 {
 async fn a_killed_receiver_gets_only_the_rest_of_its_snapshot() {
     let flags = ["--snapshot-count=50", "--snapshot-catchup-entries=1"];
     let mut cluster = Cluster::with_flags("transfer", 3, &flags);
-    cluster.start_missing();
-    let mut kv = KvClient::new(cluster.wait_until_ready().await.expect("it starts").remove(0));
+    let mut kv = KvClient::new(cluster.run_missing().await.remove(0));
     cluster.kill(2);
     let mut rng = Rng::new(1);
     for key in 0..VALUES + 10 {
         // Random values cannot be compressed. The last puts stay in the log, and have empty values.
-        let words = if key < VALUES { VALUE_BYTES / 8 } else { 0 };
-        let value: Vec<u8> = (0..words).flat_map(|_| rng.next().to_le_bytes()).collect();
-        let put = pb::PutRequest { value: value.into(), ..put(&format!("key-{key}"), "") };
-        let mut failures = 0;
-        while let Err(status) = kv.put(put.clone()).await {
-            failures += 1;
-            assert!(failures < 5, "{status}");
-        }
+        let value = random_bytes(&mut rng, if key < VALUES { VALUE_BYTES as usize } else { 0 });
+        put_patiently(&mut kv, pb::PutRequest { value, ..put(&format!("key-{key}"), "") }).await;
     }
     cluster.says(cluster.leader().await.expect("one leads"), "saved snapshot").await;
     cluster.start(2);

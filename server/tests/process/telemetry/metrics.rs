@@ -11,10 +11,9 @@ use pb::{KvClient, LeaseClient};
 use tonic::transport::Channel;
 
 use crate::api::edges::keep_alive;
-use crate::api::keys::all;
 use crate::api::streams::{Watching, watch};
 use crate::proto::etcdserverpb as pb;
-use crate::rig::{Server, ctl, delete, get, has_all, http_get, put};
+use crate::rig::{Server, ctl, delete, get, has_all, http_get, put, txn};
 
 /// The series that etcd's alert rules and dashboards use: the name, a part of the labels, and the
 /// least value on a member that has done some work.
@@ -99,8 +98,8 @@ pub(crate) async fn load(channels: &[Channel], ports: &[u16]) {
         }
         watching.events(ROUNDS).await;
         kv.put(put("", "no key")).await.expect_err("it has no key");
-        kv.txn(all([RequestPut(put("/m/b/y", "1"))])).await.expect("is put");
-        kv.txn(all([RequestRange(get("/m/b/y"))])).await.expect("is read");
+        kv.txn(txn([RequestPut(put("/m/b/y", "1"))])).await.expect("is put");
+        kv.txn(txn([RequestRange(get("/m/b/y"))])).await.expect("is read");
         kv.delete_range(delete("/m/a/x")).await.expect("is removed");
         let id = 100 + at as i64;
         let asked = pb::LeaseGrantRequest { id, ttl: 60 };

@@ -3,9 +3,8 @@
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::proto::etcdserverpb as pb;
 use crate::proto::etcdserverpb::request_op::Request;
-use crate::rig::{Server, http_get, put};
+use crate::rig::{Server, http_get, put, txn};
 
 /// The whole response. Its body need not be text.
 async fn ask(port: u16, path: &str) -> Vec<u8> {
@@ -28,9 +27,7 @@ async fn a_profile_names_what_a_member_is_busy_with() {
     let port = server.layout.ports[0].0;
     let kv = server.kv().await;
     // A profile samples CPU time, so large transactions keep the driver busy.
-    let op =
-        |key: u32| pb::RequestOp { request: Some(Request::RequestPut(put(&key.to_string(), "1"))) };
-    let txn = pb::TxnRequest { success: (0..128).map(op).collect(), ..Default::default() };
+    let txn = txn((0..128).map(|key: u32| Request::RequestPut(put(&key.to_string(), "1"))));
     let writers = (0..16).map(|_| {
         let (mut kv, txn) = (kv.clone(), txn.clone());
         tokio::spawn(async move {

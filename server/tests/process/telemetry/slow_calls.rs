@@ -2,11 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use pb::request_op::Request;
 use serde_json::{Value, json};
 
-use crate::proto::etcdserverpb as pb;
-use crate::rig::{Server, delete, get, put, range};
+use crate::proto::etcdserverpb::request_op::Request;
+use crate::rig::{Server, delete, get, put, range, txn};
 
 /// Returns the first log line with this message and this text. The call is repeated until there is
 /// one, because a starting member may have reached its limit of such lines per second.
@@ -79,9 +78,7 @@ async fn slow_calls_are_logged_in_etcd_s_words() {
     let response = apply["response"].as_str().expect("a text");
     assert!(response.starts_with("range_response_count:1 size:"), "{response}");
     let apply = line(&server, "apply request took too long", "read-only txn ", async || {
-        let read = pb::RequestOp { request: Some(Request::RequestRange(get("of txn"))) };
-        let txn = pb::TxnRequest { success: vec![read], ..Default::default() };
-        kv.clone().txn(txn).await.expect("is read");
+        kv.clone().txn(txn([Request::RequestRange(get("of txn"))])).await.expect("is read");
     });
     assert_eq!(apply.await["request"], r#"success:<request_range:<key:"of txn">>"#);
     assert!(!server.said().contains("secret"), "values are not logged");

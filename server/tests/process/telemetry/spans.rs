@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tonic::Request;
 
-use crate::rig::{Server, get, put};
+use crate::rig::{Server, free_port, get, put};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -46,6 +46,14 @@ async fn collect(listener: TcpListener, requests: mpsc::UnboundedSender<ExportRe
             }
         });
     }
+}
+
+/// A request in the trace of its client. The flags `01` mean that the trace is sampled.
+fn traced<T>(flags: &str, message: T) -> Request<T> {
+    let parent = format!("00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-{flags}");
+    let mut request = Request::new(message);
+    request.metadata_mut().insert("traceparent", parent.parse().expect("is ASCII"));
+    request
 }
 
 /// The next span of the service `m`.
@@ -83,22 +91,12 @@ async fn calls_have_spans_in_the_trace_of_their_client() {
     ];
     let mut server = Server::start("spans", &flags).await;
     let mut kv = server.kv().await;
-    let traced = |flags: &str| {
-        let parent = format!("00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-{flags}");
-        parent.parse().expect("is ASCII")
-    };
     // No span is recorded for the first call, whose trace is not sampled, or for the second, which
     // has no trace. The last two calls are recorded.
-    let mut request = Request::new(put("a", "1"));
-    request.metadata_mut().insert("traceparent", traced("00"));
-    kv.put(request).await.expect("is put");
+    kv.put(traced("00", put("a", "1"))).await.expect("is put");
     kv.put(put("a", "2")).await.expect("is put");
-    let mut request = Request::new(put("a", "3"));
-    request.metadata_mut().insert("traceparent", traced("01"));
-    kv.put(request).await.expect("is put");
-    let mut request = Request::new(get(""));
-    request.metadata_mut().insert("traceparent", traced("01"));
-    kv.range(request).await.expect_err("the key is empty");
+    kv.put(traced("01", put("a", "3"))).await.expect("is put");
+    kv.range(traced("01", get(""))).await.expect_err("the key is empty");
     let mut waiting = Vec::new();
     for (name, code) in [("etcdserverpb.KV/Put", 0), ("etcdserverpb.KV/Range", 3)] {
         let span = next(&mut requests, &mut waiting).await;
@@ -112,9 +110,7 @@ async fn calls_have_spans_in_the_trace_of_their_client() {
         assert_eq!(span.status, None, "the client is to blame");
     }
     // Spans that end before the process does must be sent, too.
-    let mut request = Request::new(put("a", "4"));
-    request.metadata_mut().insert("traceparent", traced("01"));
-    kv.put(request).await.expect("is put");
+    kv.put(traced("01", put("a", "4"))).await.expect("is put");
     drop(kv);
     server.stop().await;
     assert_eq!(next(&mut requests, &mut waiting).await.name, "etcdserverpb.KV/Put");
@@ -124,8 +120,7 @@ async fn calls_have_spans_in_the_trace_of_their_client() {
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn calls_go_on_without_the_collector() {
-    let spare = Server::prepare("spans-port", &[]).layout.ports[0].0;
-    let address = format!("--distributed-tracing-address=127.0.0.1:{spare}");
+    let address = format!("--distributed-tracing-address=127.0.0.1:{}", free_port());
     let flags =
         ["--enable-distributed-tracing", &address, "--distributed-tracing-sampling-rate=1000000"];
     let server = Server::start("spans-none", &flags).await;

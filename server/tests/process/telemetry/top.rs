@@ -6,8 +6,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::http::web;
-use crate::proto::etcdserverpb::KvClient;
-use crate::rig::{Cluster, Server, ctl, has_all, put, run};
+use crate::rig::{Cluster, Server, ctl, ctl_lines, has_all, put, run};
 
 /// The first row of a list that has this text. `work` is repeated until there is one.
 async fn row(endpoint: &str, list: &str, text: &str, mut work: impl AsyncFnMut()) -> Value {
@@ -50,9 +49,7 @@ async fn top_names_clients_prefixes_a_stalled_watcher_and_leases() {
     let stream = async || drop(ctl(&server, &["get", "/b/c/", "--prefix", "--stream"]));
     assert!(row(url, "prefixes", "/b/c/", stream).await["sent"].as_f64() > Some(0.0));
 
-    for words in [&["user", "add", "root:r"][..], &["user", "add", "bob:b"], &["auth", "enable"]] {
-        ctl(&server, words);
-    }
+    ctl_lines(&server, &["user add root:r", "user add bob:b", "auth enable"]);
     let (has_succeeded, said) = run("ctl", &["--endpoints", url, "--user=bob:b", "top"]);
     assert_eq!(
         (has_succeeded, &*said),
@@ -69,11 +66,10 @@ async fn top_names_clients_prefixes_a_stalled_watcher_and_leases() {
 #[tokio::test]
 async fn a_write_that_waits_for_a_peer_has_the_phase_replication() {
     let mut cluster = Cluster::prepare("top-phases", 2);
-    cluster.start_missing();
-    cluster.wait_until_ready().await.expect("they start");
+    cluster.run_missing().await;
     let url = cluster.layout.client_url(cluster.leader().await.expect("one leads"));
     let (asked, paused) = if url == cluster.layout.client_url(0) { (0, 1) } else { (1, 0) };
-    let mut kv = KvClient::new(cluster.channel(asked).await);
+    let mut kv = cluster.kv(asked).await;
     let call = row(&url, "slow", "replication", async || {
         cluster.signal(paused, Signal::STOP).expect("it runs");
         let resume = async {

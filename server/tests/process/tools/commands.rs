@@ -13,13 +13,12 @@ use pb::MaintenanceClient;
 
 use crate::proto::etcdserverpb as pb;
 use crate::rig::name_server::NameServer;
-use crate::rig::{Server, binary, get, range};
+use crate::rig::{Server, get, holdfast, printed, range, read, until_count};
 
 /// The exit code, and what was printed to standard output and to standard error.
 fn ctl(server: &Server, args: &[&str], input: &str) -> (Option<i32>, String, String) {
-    let mut command = Command::new(binary());
-    command.args(["ctl", "--endpoints", &server.layout.client_url(0)]).args(args);
-    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut command = holdfast(&["ctl", "--endpoints", &server.layout.client_url(0)]);
+    command.args(args).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().expect("the binary runs");
     let mut stdin = child.stdin.take().expect("it was asked for");
     // Fails if the command reads no input and has ended already.
@@ -106,16 +105,10 @@ async fn ctl_runs_the_maintenance_commands() {
     assert_eq!(logged, of_etcdctl);
     let saved = std::fs::read(&file).expect("is there");
     assert_eq!(saved.len() % 512, 32);
-    let refusals: [(&[&str], i32, &str); 4] = [
-        (&["move-leader", "1"], 1, "etcdserver: bad leader transferee"),
-        (&["move-leader"], 128, "move-leader command needs 1 argument"),
-        (&["snapshot", "save"], 128, "snapshot save expects one argument <filename>"),
-        (&["elect", "post"], 128, "no proposal argument but -l not set"),
-    ];
-    for (args, code, sentence) in refusals {
-        let wanted = (Some(code), String::new(), format!("Error: {sentence}\n"));
-        assert_eq!(ctl(&server, args, ""), wanted, "{args:?}");
-    }
+    fails(&server, "move-leader 1", 1, "etcdserver: bad leader transferee");
+    fails(&server, "move-leader", 128, "move-leader command needs 1 argument");
+    fails(&server, "snapshot save", 128, "snapshot save expects one argument <filename>");
+    fails(&server, "elect post", 128, "no proposal argument but -l not set");
 }
 
 #[tokio::test]
@@ -136,17 +129,11 @@ async fn ctl_holds_a_lock_for_a_command_and_gives_it_back() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn ctl_leads_until_a_signal_and_resigns() {
     let server = Server::start("ctl-elect", &[]).await;
-    let mut command = Command::new(binary());
-    command.args(["ctl", "--endpoints", &server.layout.client_url(0), "elect", "post", "me"]);
+    let mut command =
+        holdfast(&["ctl", "--endpoints", &server.client_url(0), "elect", "post", "me"]);
     let child = command.stdout(Stdio::piped()).spawn().expect("the binary runs");
-    let mut kv = server.kv().await;
-    let request = || pb::RangeRequest { range_end: "post0".into(), ..get("post/") };
-    let count = async |kv: &mut pb::KvClient| {
-        kv.range(request()).await.expect("is read").into_inner().count
-    };
-    while count(&mut kv).await == 0 {
-        tokio::time::sleep(std::time::Duration::from_millis(5)).await;
-    }
+    let kv = server.kv().await;
+    until_count(&kv, range("post/", "post0"), 1).await;
     // By now `ctl` has printed its key and waits for the signal. An earlier signal would only end
     // its wait for the leadership.
     tokio::time::sleep(std::time::Duration::from_millis(300)).await;
@@ -156,109 +143,98 @@ async fn ctl_leads_until_a_signal_and_resigns() {
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success(), "{output:?}");
     assert!(said.starts_with("post/") && said.ends_with("\nme\n"), "{said:?}");
-    assert_eq!(count(&mut kv).await, 0);
+    assert_eq!(read(&kv, range("post/", "post0")).await.count, 0);
 }
 
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn ctl_manages_users_and_roles() {
     let server = Server::start("ctl_users", &["--bcrypt-cost=4"]).await;
-    let done = |args: &[&str], printed: &str| done(&server, args, printed);
-    let fails = |args: &[&str], code: i32, sentence: &str| fails(&server, args, code, sentence);
-    done(&["auth", "status"], "Authentication Status: false\nAuthRevision: 1\n");
-    fails(&["auth", "enable"], 1, "etcdserver: root user does not exist");
-    done(&["user", "add", "root:r"], "User root created\n");
-    done(&["user", "add", "bob", "--new-user-password=b"], "User bob created\n");
-    done(&["user", "add", "ann", "--no-password"], "User ann created\n");
+    let done = |line: &str, printed: &str| done(&server, line, printed);
+    let fails = |line: &str, code: i32, sentence: &str| fails(&server, line, code, sentence);
+    done("auth status", "Authentication Status: false\nAuthRevision: 1\n");
+    fails("auth enable", 1, "etcdserver: root user does not exist");
+    done("user add root:r", "User root created\n");
+    done("user add bob --new-user-password=b", "User bob created\n");
+    done("user add ann --no-password", "User ann created\n");
     let said = ctl(&server, &["user", "add", "eve", "--interactive=false"], "pass word\n");
     assert_eq!(said, (Some(0), "User eve created\n".to_owned(), String::new()));
-    fails(&["user", "add", ":x"], 128, "empty user name is not allowed");
-    fails(&["user", "add", "bob:b"], 1, "etcdserver: user name already exists");
-    fails(&["user", "add"], 128, "user add command requires user name as its argument");
-    done(&["user", "list"], "ann\nbob\neve\nroot\n");
-    done(&["user", "delete", "eve"], "User eve deleted\n");
-    done(&["role", "add", "reader"], "Role reader created\n");
-    done(&["role", "grant-permission", "reader", "read", "a", "c"], "Role reader updated\n");
-    let prefix = ["role", "grant-permission", "--prefix", "reader", "ReadWrite", "k"];
-    done(&prefix, "Role reader updated\n");
-    done(
-        &["role", "grant-permission", "reader", "write", "z", "--from-key"],
-        "Role reader updated\n",
-    );
-    done(&["role", "grant-permission", "reader", "write", "p"], "Role reader updated\n");
-    fails(&["role", "grant-permission", "reader", "all", "a"], 128, "invalid permission type: all");
+    fails("user add :x", 128, "empty user name is not allowed");
+    fails("user add bob:b", 1, "etcdserver: user name already exists");
+    fails("user add", 128, "user add command requires user name as its argument");
+    done("user list", "ann\nbob\neve\nroot\n");
+    done("user delete eve", "User eve deleted\n");
+    done("role add reader", "Role reader created\n");
+    done("role grant-permission reader read a c", "Role reader updated\n");
+    done("role grant-permission --prefix reader ReadWrite k", "Role reader updated\n");
+    done("role grant-permission reader write z --from-key", "Role reader updated\n");
+    done("role grant-permission reader write p", "Role reader updated\n");
+    fails("role grant-permission reader all a", 128, "invalid permission type: all");
     fails(
-        &["role", "grant-permission", "reader", "read", "a", "b", "--prefix"],
+        "role grant-permission reader read a b --prefix",
         128,
         "unexpected endkey argument with --prefix flag",
     );
     let reader = "Role reader\nKV Read:\n\t[a, c)\n\t[k, l) (prefix k)\nKV Write:\n\
                   \t[k, l) (prefix k)\n\tp\n\t[z, <open ended>\n";
-    done(&["role", "get", "reader"], reader);
-    done(&["user", "grant-role", "bob", "reader"], "Role reader is granted to user bob\n");
-    done(&["user", "get", "bob"], "User: bob\nRoles: reader\n");
-    done(&["user", "get", "bob", "--detail"], &format!("User: bob\n\n{reader}"));
-    done(&["auth", "enable"], "Authentication Enabled\n");
+    done("role get reader", reader);
+    done("user grant-role bob reader", "Role reader is granted to user bob\n");
+    done("user get bob", "User: bob\nRoles: reader\n");
+    done("user get bob --detail", &format!("User: bob\n\n{reader}"));
+    done("auth enable", "Authentication Enabled\n");
     ctl_logs_in(&server);
 }
 
 /// The second half of the test of users and roles. Authentication is on, and bob may read and write
 /// keys that begin with k.
 fn ctl_logs_in(server: &Server) {
-    let as_root = ["--user", "root:r"];
-    let done = |args: &[&str], printed: &str| done(server, args, printed);
-    let fails = |args: &[&str], code: i32, sentence: &str| fails(server, args, code, sentence);
-    fails(&["put", "a", "1"], 1, "etcdserver: user name is empty");
+    let done = |line: &str, printed: &str| done(server, line, printed);
+    let fails = |line: &str, code: i32, sentence: &str| fails(server, line, code, sentence);
+    fails("put a 1", 1, "etcdserver: user name is empty");
     let wrong = "etcdserver: authentication failed, invalid user ID or password";
-    fails(&["--user", "bob:x", "put", "a", "1"], 2, wrong);
-    fails(&["--user", "bob", "--password", "x", "put", "a", "1"], 2, wrong);
+    fails("--user bob:x put a 1", 2, wrong);
+    fails("--user bob --password x put a 1", 2, wrong);
     let bare = "rpc error: code = Unknown desc = auth: authentication failed, \
                 password was given for no password user";
-    fails(&["--user", "ann:x", "get", "a"], 2, bare);
-    fails(&["--user", "bob:b", "put", "a", "1"], 1, "etcdserver: permission denied");
-    done(&["--user", "bob", "--password", "b", "put", "k1", "v"], "OK\n");
-    fails(&["--user", "bob:b", "user", "list"], 1, "etcdserver: permission denied");
-    fails(&["--auth-jwt-token", "nonsense", "get", "a"], 1, "etcdserver: invalid auth token");
+    fails("--user ann:x get a", 2, bare);
+    fails("--user bob:b put a 1", 1, "etcdserver: permission denied");
+    done("--user bob --password b put k1 v", "OK\n");
+    fails("--user bob:b user list", 1, "etcdserver: permission denied");
+    fails("--auth-jwt-token nonsense get a", 1, "etcdserver: invalid auth token");
     let health = ctl(server, &["--user", "bob:b", "endpoint", "health"], "");
     assert!(health.0 == Some(0) && health.1.contains("is healthy"), "{health:?}");
-    let root = |args: &[&str], printed: &str| done(&[&as_root, args].concat(), printed);
+    let root = |line: &str, printed: &str| done(&format!("--user root:r {line}"), printed);
+    root("role get root", "Role root\nKV Read:\n\t[, <open ended>\nKV Write:\n\t[, <open ended>\n");
     root(
-        &["role", "get", "root"],
-        "Role root\nKV Read:\n\t[, <open ended>\nKV Write:\n\t[, <open ended>\n",
-    );
-    root(
-        &["role", "revoke-permission", "reader", "a", "c"],
+        "role revoke-permission reader a c",
         "Permission of range [a, c) is revoked from role reader\n",
     );
+    root("role revoke-permission reader p", "Permission of key p is revoked from role reader\n");
     root(
-        &["role", "revoke-permission", "reader", "p"],
-        "Permission of key p is revoked from role reader\n",
-    );
-    root(
-        &["role", "revoke-permission", "reader", "z", "--from-key"],
+        "role revoke-permission reader z --from-key",
         "Permission of range [z, <open ended> is revoked from role reader\n",
     );
-    root(&["user", "revoke-role", "bob", "reader"], "Role reader is revoked from user bob\n");
+    root("user revoke-role bob reader", "Role reader is revoked from user bob\n");
     let changed =
         ctl(server, &["--user", "root:r", "user", "passwd", "bob", "--interactive=false"], "new\n");
     assert_eq!(changed.1, "Password updated\n", "{changed:?}");
-    root(&["role", "list"], "reader\nroot\n");
-    root(&["role", "delete", "reader"], "Role reader deleted\n");
+    root("role list", "reader\nroot\n");
+    root("role delete reader", "Role reader deleted\n");
     let json = ctl(server, &["--user", "root:r", "-w", "json", "user", "get", "root"], "").1;
     assert!(json.ends_with(",\"roles\":[\"root\"]}\n"), "{json}");
-    root(&["auth", "disable"], "Authentication Disabled\n");
+    root("auth disable", "Authentication Disabled\n");
     // While authentication is off, passwords are ignored.
-    done(&["--user", "nobody:x", "put", "a", "1"], "OK\n");
+    done("--user nobody:x put a 1", "OK\n");
 }
 
-fn done(server: &Server, args: &[&str], printed: &str) {
+fn done(server: &Server, line: &str, printed: &str) {
     let wanted = (Some(0), printed.to_owned(), String::new());
-    assert_eq!(ctl(server, args, ""), wanted, "{args:?}");
+    assert_eq!(ctl(server, &Vec::from_iter(line.split(' ')), ""), wanted, "{line}");
 }
 
-fn fails(server: &Server, args: &[&str], code: i32, sentence: &str) {
+fn fails(server: &Server, line: &str, code: i32, sentence: &str) {
     let wanted = (Some(code), String::new(), format!("Error: {sentence}\n"));
-    assert_eq!(ctl(server, args, ""), wanted, "{args:?}");
+    assert_eq!(ctl(server, &Vec::from_iter(line.split(' ')), ""), wanted, "{line}");
 }
 
 #[tokio::test]
@@ -303,12 +279,9 @@ async fn ctl_finds_its_endpoints_by_dns() {
         ("_etcd-client-b._tcp.one.test", 0, 0, port, "localhost"),
     ]);
     let run = |flags: &str, args: &[&str]| {
-        let flags = flags.split_whitespace();
-        let mut command = Command::new(binary());
-        command.arg("ctl").args(flags).args(args).env(NAME_SERVER, names.address.to_string());
-        let output = command.output().expect("the binary runs");
-        let said = [output.stdout, output.stderr].concat();
-        (output.status.code(), String::from_utf8_lossy(&said).into_owned())
+        let mut command = holdfast(&["ctl"]);
+        command.args(flags.split_whitespace()).args(args);
+        printed(command.env(NAME_SERVER, names.address.to_string()))
     };
     let done = (Some(0), "OK\n".to_owned());
     assert_eq!(run("--discovery-srv=one.test", &["put", "a", "1"]), done);
@@ -338,8 +311,7 @@ async fn ctl_check_perf_keeps_to_its_rate_limit() {
     assert!(stats.errors.is_empty() && stats.total >= Duration::from_millis(900), "{stats:?}");
     // Up to 200 puts, plus a few because the clock is coarse. A busy machine makes fewer.
     assert!((20..=203).contains(&stats.latencies.len()), "{}", stats.latencies.len());
-    let count = server.kv().await.range(range("rate/", "rate0")).await.expect("is read");
-    let count = count.into_inner().count as usize;
+    let count = server.read(range("rate/", "rate0")).await.count as usize;
     assert_eq!(count, stats.latencies.len(), "each put has a key of its own");
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use holdfast_cli::ctl::from_flags;
 use holdfast_client::client::Queue;
@@ -24,16 +24,17 @@ use tonic::transport::Endpoint;
 use crate::api::streams::{Watching, watch};
 use crate::cluster::members::requiring;
 use crate::proto::{etcdserverpb as pb, v3electionpb as epb, v3lockpb as lpb};
-use crate::rig::{self, Server, get, has_all, http_get, put, refused, run};
+use crate::rig::{
+    self, Server, blocking_poll, get, has_all, http_get, put, refused, run, until_page,
+};
 use crate::security::users::{log_in, populate, with};
 use crate::tools::proxies::Proxy;
 
 const PATIENCE: Duration = Duration::from_secs(40);
 
-async fn started(name: &str, server: &Server, flags: &[&str]) -> Proxy {
+async fn started(name: &str, endpoint: &str, flags: &[&str]) -> Proxy {
     let mut proxy = Proxy::prepare(name);
-    let url = server.layout.client_url(0);
-    proxy.start("grpc-proxy", &[&["--endpoints", &url], flags].concat(), None);
+    proxy.start("grpc-proxy", &[&["--endpoints", endpoint], flags].concat(), None);
     proxy.cluster.says(0, "started gRPC proxy").await;
     proxy
 }
@@ -46,22 +47,18 @@ fn ctl(proxy: &Proxy, args: &[&str]) -> (String, bool) {
 
 /// Runs `holdfast ctl` through a proxy until the output contains `text`.
 fn ctl_until(proxy: &Proxy, args: &[&str], text: &str) -> String {
-    let start = Instant::now();
-    loop {
+    blocking_poll(&format!("{args:?} says {text:?}"), || {
         let (said, _) = ctl(proxy, args);
-        if said.contains(text) {
-            return said;
-        }
-        let log = proxy.cluster.layout.last_lines(0, 20);
-        assert!(start.elapsed() < PATIENCE, "{args:?} does not say {text:?}: {said}\n{log}");
-    }
+        (said.contains(text), said)
+    })
 }
 
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn clients_of_a_proxy_see_only_the_keys_of_its_namespace() {
     let server = Server::start("proxy-space", &[]).await;
-    let mut proxy = started("proxy-space-front", &server, &["--namespace=app/"]).await;
+    let mut proxy =
+        started("proxy-space-front", &server.client_url(0), &["--namespace=app/"]).await;
     let ok = |args: &[&str], expected: &str| {
         assert_eq!(ctl(&proxy, args), (expected.to_owned(), true), "{args:?}");
     };
@@ -88,7 +85,7 @@ async fn clients_of_a_proxy_see_only_the_keys_of_its_namespace() {
     has_all(&http_get(port, "/proxy/metrics"), &["etcd_grpc_proxy_cache_misses_total 2"]);
     has_all(&http_get(port, "/version"), &["404 Not Found"]);
     has_all(&http_get(port, "/debug/pprof/"), &["404 Not Found"]);
-    let profiled = started("proxy-profile", &server, &["--enable-pprof"]).await;
+    let profiled = started("proxy-profile", &server.client_url(0), &["--enable-pprof"]).await;
     let port = profiled.cluster.layout.ports[0].0;
     has_all(&http_get(port, "/debug/pprof/cmdline"), &["200 OK", "grpc-proxy\0start"]);
     has_all(&http_get(port, "/debug/pprof/profile?seconds=0"), &["400 Bad Request"]);
@@ -107,7 +104,7 @@ fn is_beyond<T: std::fmt::Debug>(result: Result<T, tonic::Status>, area: &str) {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_namespace_refuses_the_calls_that_concern_the_whole_cluster() {
     let server = Server::start("proxy-whole", &[]).await;
-    let proxy = started("proxy-whole-front", &server, &["--namespace=app/"]).await;
+    let proxy = started("proxy-whole-front", &server.client_url(0), &["--namespace=app/"]).await;
     for value in ["old", "new"] {
         server.kv().await.put(put("other", value)).await.expect("is put");
     }
@@ -140,7 +137,7 @@ async fn a_namespace_refuses_the_calls_that_concern_the_whole_cluster() {
     kv.compact(to(3)).await.expect("it was announced");
 
     let flags = ["--namespace=app/", "--namespace-allow=snapshots,compaction"];
-    let open = started("proxy-whole-open", &server, &flags).await;
+    let open = started("proxy-whole-open", &server.client_url(0), &flags).await;
     assert!(ctl(&open, &save).1 && ctl(&open, &["compact", "4"]).1);
     assert!(!ctl(&open, &["role", "list"]).1, "the other areas stay closed");
 }
@@ -149,7 +146,7 @@ async fn a_namespace_refuses_the_calls_that_concern_the_whole_cluster() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_lease_does_not_lead_out_of_a_namespace() {
     let server = Server::start("proxy-leases", &[]).await;
-    let proxy = started("proxy-leases-front", &server, &["--namespace=app/"]).await;
+    let proxy = started("proxy-leases-front", &server.client_url(0), &["--namespace=app/"]).await;
     let channel = client::channel(&proxy.cluster.layout.client_url(0)).await.expect("it listens");
     let (mut kv, mut leases) = (KvClient::new(channel.clone()), LeaseClient::new(channel.clone()));
     let (empty, own, shared, foreign) = (1, 2, 3, 4);
@@ -208,7 +205,7 @@ async fn a_lease_does_not_lead_out_of_a_namespace() {
     refused(again, Code::NotFound, "etcdserver: requested lease not found");
 
     let flags = ["--namespace=app/", "--namespace-allow=leases"];
-    let open = started("proxy-leases-open", &server, &flags).await;
+    let open = started("proxy-leases-open", &server.client_url(0), &flags).await;
     assert_eq!(rig::ctl(&server, &["get", "other"]), "other\n1\n");
     assert!(ctl(&open, &["lease", "revoke", "4"]).1);
 }
@@ -217,7 +214,7 @@ async fn a_lease_does_not_lead_out_of_a_namespace() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn watches_are_shared_and_outlive_a_member() {
     let mut server = Server::start("proxy-watch", &[]).await;
-    let proxy = started("proxy-watch-front", &server, &[]).await;
+    let proxy = started("proxy-watch-front", &server.client_url(0), &[]).await;
     let url = proxy.cluster.layout.client_url(0);
     let mut kv = KvClient::new(client::channel(&url).await.expect("it listens"));
     kv.put(put("a", "1")).await.expect("is put");
@@ -234,14 +231,9 @@ async fn watches_are_shared_and_outlive_a_member() {
     for watching in &mut all {
         assert_eq!(watching.events(1).await, ["r3 put a=2"]);
     }
-    let start = Instant::now();
     let port = proxy.cluster.layout.ports[0].0;
-    while !http_get(port, "/proxy/metrics").contains("watchers_coalescing_total 2") {
-        assert!(start.elapsed() < PATIENCE, "three watches have more than one source");
-        sleep(Duration::from_millis(20)).await;
-    }
-    server.kill();
-    server.restart().await;
+    until_page(port, "/proxy/metrics", "watchers_coalescing_total 2").await;
+    server.kill_and_restart().await;
     let mut direct = server.kv().await;
     direct.put(put("a", "3")).await.expect("is put");
     for watching in &mut all {
@@ -289,9 +281,8 @@ impl Relay {
 async fn the_log_names_the_endpoints_that_the_members_have_told() {
     let server = Server::start("proxy-sync", &[]).await;
     let relay = Relay::to(server.layout.ports[0].0).await;
-    let mut proxy = Proxy::prepare("proxy-sync-front");
-    let flags = ["--endpoints", &relay.address, "--endpoints-auto-sync-interval=50ms"];
-    proxy.start("grpc-proxy", &flags, None);
+    let flags = ["--endpoints-auto-sync-interval=50ms"];
+    let proxy = started("proxy-sync-front", &relay.address, &flags).await;
     let line = format!("by autoSync\",\"endpoints\":\"{}\"", server.layout.client_url(0));
     proxy.cluster.says(0, &line).await;
 }
@@ -303,9 +294,7 @@ async fn the_log_names_the_endpoints_that_the_members_have_told() {
 async fn a_quiet_watch_does_not_notice_a_new_connection() {
     let server = Server::start("proxy-quiet", &[]).await;
     let relay = Relay::to(server.layout.ports[0].0).await;
-    let mut proxy = Proxy::prepare("proxy-quiet-front");
-    proxy.start("grpc-proxy", &["--endpoints", &relay.address], None);
-    proxy.cluster.says(0, "started gRPC proxy").await;
+    let proxy = started("proxy-quiet-front", &relay.address, &[]).await;
     let channel = client::channel(&proxy.cluster.layout.client_url(0)).await.expect("it listens");
     let (mut watching, _) = Watching::open_as(channel, watch("a", 0), requiring).await;
     // Longer than the proxy waits for a new leader.
@@ -328,9 +317,7 @@ async fn watches_and_renewals_go_on_after_their_token_has_become_invalid() {
     root(&["auth", "enable"]);
     add_ann();
     let relay = Relay::to(server.layout.ports[0].0).await;
-    let mut proxy = Proxy::prepare("proxy-token-front");
-    proxy.start("grpc-proxy", &["--endpoints", &relay.address], None);
-    proxy.cluster.says(0, "started gRPC proxy").await;
+    let proxy = started("proxy-token-front", &relay.address, &[]).await;
     let ann = async || {
         let flags = [format!("--endpoints={}", proxy.address()), "--user=ann:pw".to_owned()];
         from_flags::client(flags.map(String::into_bytes).to_vec()).await.expect("they fit")
@@ -361,7 +348,7 @@ async fn watches_and_renewals_go_on_after_their_token_has_become_invalid() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn an_open_call_renews_leases_until_its_user_is_deleted() {
     let server = Server::start("proxy-expiry", &["--bcrypt-cost=4", "--auth-token-ttl=3"]).await;
-    let proxy = started("proxy-expiry-front", &server, &[]).await;
+    let proxy = started("proxy-expiry-front", &server.client_url(0), &[]).await;
     populate(&server.channel().await).await;
     let channel = client::channel(&proxy.cluster.layout.client_url(0)).await.expect("it listens");
     let bob = log_in(&channel, "bob", "b").await.expect("the right password");
@@ -386,7 +373,7 @@ async fn an_open_call_renews_leases_until_its_user_is_deleted() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn clients_without_a_login_lose_their_access_when_authentication_begins() {
     let server = Server::start("proxy-decides", &["--bcrypt-cost=4"]).await;
-    let proxy = started("proxy-decides-front", &server, &[]).await;
+    let proxy = started("proxy-decides-front", &server.client_url(0), &[]).await;
     rig::ctl(&server, &["user", "add", "root:pw"]);
     rig::ctl(&server, &["user", "grant-role", "root", "root"]);
     let channel = client::channel(&proxy.cluster.layout.client_url(0)).await.expect("it listens");
@@ -439,9 +426,7 @@ async fn a_lost_permission_ends_exactly_the_watches_that_needed_it() {
     root("user add root:pw");
     root("auth enable");
     let relay = Relay::to(server.layout.ports[0].0).await;
-    let mut proxy = Proxy::prepare("proxy-lost-front");
-    proxy.start("grpc-proxy", &["--endpoints", &relay.address], None);
-    proxy.cluster.says(0, "started gRPC proxy").await;
+    let proxy = started("proxy-lost-front", &relay.address, &[]).await;
     // The watches 1 and 2 of a user share a watch of the proxy. All users watch the same keys.
     let watching = async |user: &str| {
         root(&format!("user add {user}:pw"));
@@ -475,11 +460,7 @@ async fn a_lost_permission_ends_exactly_the_watches_that_needed_it() {
     // The proxy learns of this loss only when it resumes its watch.
     proxy.cluster.signal(0, Signal::STOP).expect("it runs");
     relay.cut();
-    let start = Instant::now();
-    while !http_get(server.layout.ports[0].0, "/metrics").contains("mvcc_watcher_total 0\n") {
-        assert!(start.elapsed() < PATIENCE, "the member still has a watcher");
-        sleep(Duration::from_millis(5)).await;
-    }
+    until_page(server.layout.ports[0].0, "/metrics", "mvcc_watcher_total 0\n").await;
     root("role revoke-permission bob a");
     root("put a 3");
     proxy.cluster.signal(0, Signal::CONT).expect("it is stopped");
@@ -494,9 +475,8 @@ async fn new_watches_skip_a_member_that_is_silent() {
     // Without transactions, the proxy checks the permission with a read.
     let server = Server::start("proxy-silent", &["--max-txn-ops=0"]).await;
     let frozen = Server::start("proxy-silent-frozen", &["--max-txn-ops=0"]).await;
-    let proxy =
-        started("proxy-silent-front", &server, &["--endpoints", &frozen.layout.client_url(0)])
-            .await;
+    let both = ["--endpoints", &frozen.client_url(0)];
+    let proxy = started("proxy-silent-front", &server.client_url(0), &both).await;
     let channel = client::channel(&proxy.cluster.layout.client_url(0)).await.expect("it listens");
     let mut members = BTreeSet::new();
     while members.len() < 2 {
@@ -518,7 +498,7 @@ async fn new_watches_skip_a_member_that_is_silent() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_thousand_watchers_share_one_watch_at_the_member() {
     let server = Server::start("proxy-thousand", &[]).await;
-    let proxy = started("proxy-thousand-front", &server, &[]).await;
+    let proxy = started("proxy-thousand-front", &server.client_url(0), &[]).await;
     let channel = client::channel(&proxy.cluster.layout.client_url(0)).await.expect("it listens");
     let mut all = Vec::new();
     for _ in 0..1000 {
@@ -528,18 +508,14 @@ async fn a_thousand_watchers_share_one_watch_at_the_member() {
     for watching in &mut all {
         assert_eq!(watching.events(1).await, ["r2 put a=1"]);
     }
-    let start = Instant::now();
-    while !http_get(server.layout.ports[0].0, "/metrics").contains("mvcc_watcher_total 1\n") {
-        assert!(start.elapsed() < PATIENCE, "the member has not exactly one watcher");
-        sleep(Duration::from_millis(20)).await;
-    }
+    until_page(server.layout.ports[0].0, "/metrics", "mvcc_watcher_total 1\n").await;
 }
 
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn clients_that_do_not_read_hold_nobody_up() {
     let server = Server::start("proxy-slow", &[]).await;
-    let proxy = started("proxy-slow-front", &server, &[]).await;
+    let proxy = started("proxy-slow-front", &server.client_url(0), &[]).await;
     let mut direct = server.kv().await;
     let value = "x".repeat(1 << 20);
     for key in 0..20 {
@@ -566,7 +542,7 @@ async fn clients_that_do_not_read_hold_nobody_up() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn many_renewals_at_once_are_all_answered() {
     let server = Server::start("proxy-renewals", &[]).await;
-    let proxy = started("proxy-renewals-front", &server, &[]).await;
+    let proxy = started("proxy-renewals-front", &server.client_url(0), &[]).await;
     let endpoint = Endpoint::from_shared(proxy.cluster.layout.client_url(0)).expect("is a URL");
     // The crate h2 limits unread small frames in proportion to the window, so use a large window.
     let channel = endpoint.initial_connection_window_size(1 << 30).connect().await;
@@ -587,7 +563,7 @@ async fn many_renewals_at_once_are_all_answered() {
 #[tokio::test]
 async fn the_proxy_passes_logins_and_leases_through_to_the_cluster() {
     let server = Server::start("proxy-users", &[]).await;
-    let proxy = started("proxy-users-front", &server, &[]).await;
+    let proxy = started("proxy-users-front", &server.client_url(0), &[]).await;
     let (granted, well) = ctl(&proxy, &["lease", "grant", "100"]);
     let lease = granted.split(' ').nth(1).unwrap_or_default().to_owned();
     assert!(well, "{granted}");
@@ -632,12 +608,8 @@ async fn proxies_know_each_other_and_speak_tls() {
     let mut second = Proxy::prepare("proxy-tls-second");
     let named = format!("--advertise-client-url={}", second.address());
     second.start("grpc-proxy", &[&register[..], &[&named]].concat(), None);
-    let list = ctl_until(&second, &["member", "list"], &first.address());
-    let list = if list.contains(&second.address()) {
-        list
-    } else {
-        ctl_until(&second, &["member", "list"], &second.address())
-    };
+    ctl_until(&second, &["member", "list"], &first.address());
+    let list = ctl_until(&second, &["member", "list"], &second.address());
     assert_eq!(list.lines().count(), 2, "{list}");
     let trusted = format!("--cacert={}", ca.display());
     ctl_until(&first, &["put", "a", "1", &trusted], "OK");
@@ -655,7 +627,7 @@ async fn proxies_know_each_other_and_speak_tls() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_deadline_within_an_answer_resets_its_stream() {
     let server = Server::start("proxy-cut", &[]).await;
-    let proxy = started("proxy-cut-front", &server, &[]).await;
+    let proxy = started("proxy-cut-front", &server.client_url(0), &[]).await;
     proxy.kv().await.put(put("a", &"x".repeat(200_000))).await.expect("it is stored");
     let cut = async |address| {
         let socket = TcpStream::connect(address).await.expect("it listens");

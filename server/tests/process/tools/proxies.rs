@@ -1,8 +1,5 @@
 //! Tests of `holdfast gateway` with real processes. The tests of `grpc-proxy` use [`Proxy`], too.
 
-use std::process::Command;
-use std::time::{Duration, Instant};
-
 use holdfast_host::discovery::dns::NAME_SERVER;
 use holdfast_jepsen::client;
 use holdfast_storage::disk::rename_file;
@@ -10,9 +7,7 @@ use pb::KvClient;
 
 use crate::proto::etcdserverpb as pb;
 use crate::rig::name_server::NameServer;
-use crate::rig::{Cluster, Server, binary, get, has_all, put, run};
-
-const PATIENCE: Duration = Duration::from_secs(40);
+use crate::rig::{Cluster, Server, get, has_all, holdfast, poll, put, run};
 
 pub(crate) struct Proxy {
     /// A harness cluster of size one, in which the proxy runs instead of a member.
@@ -29,11 +24,8 @@ impl Proxy {
     }
 
     pub(crate) fn start(&mut self, kind: &str, flags: &[&str], name_server: Option<&NameServer>) {
-        let mut command = Command::new(binary());
-        command.args([kind, "start", "--listen-addr", &self.address()]).args(flags);
-        if let Some(server) = name_server {
-            command.env(NAME_SERVER, server.address.to_string());
-        }
+        let mut command = holdfast(&[kind, "start", "--listen-addr", &self.address()]);
+        command.args(flags).envs(name_server.map(|it| (NAME_SERVER, it.address.to_string())));
         self.cluster.start_as(0, &mut command);
     }
 
@@ -57,15 +49,8 @@ impl Proxy {
 
     /// Like `try_kv`, but waits until a member can be reached.
     pub(crate) async fn kv(&self) -> KvClient {
-        let start = Instant::now();
-        loop {
-            if let Some(kv) = self.try_kv().await {
-                return kv;
-            }
-            let said = self.cluster.layout.last_lines(0, 20);
-            assert!(start.elapsed() < PATIENCE, "nobody can be reached through it: {said}");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        let kv = poll("a member is reached", async || self.try_kv().await, Option::is_some).await;
+        kv.expect("it is reached")
     }
 }
 

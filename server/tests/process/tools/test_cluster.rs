@@ -8,7 +8,7 @@ use holdfast_fault_relay::schedule::{Kind, schedule};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::rig::binary;
+use crate::rig::{binary, holdfast};
 
 struct Run {
     child: Child,
@@ -97,9 +97,9 @@ fn lost_answers_are_printed_and_reach_the_command() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn an_environment_variable_that_configures_members_is_refused() {
     let run = |name| {
-        let mut command = Command::new(binary());
-        command.args(["test-cluster", "--faults", "true"]).env(name, "true");
-        let Output { status, stderr, .. } = command.output().expect("the binary runs");
+        let mut command = holdfast(&["test-cluster", "--faults", "true"]);
+        let Output { status, stderr, .. } =
+            command.env(name, "true").output().expect("the binary runs");
         (status.code(), String::from_utf8_lossy(&stderr).into_owned())
     };
     let (code, errors) = run("ETCD_AUTO_TLS");

@@ -9,7 +9,7 @@ use holdfast_storage::disk::rename_file;
 use super::SECRET;
 use super::queue::Place;
 use crate::proto::etcdserverpb::KvClient;
-use crate::rig::{Cluster, get, has_all, put, util};
+use crate::rig::{Cluster, copy_all, get, has_all, printed, put, read, util};
 
 const FORCE: &str = "--force-new-cluster";
 const ACCEPT: &str = "--archive-accept-loss=";
@@ -25,22 +25,15 @@ async fn three_members(name: &str, place: &Place) -> (Cluster, usize, String) {
     let key = place.scratch.path().join("key").to_string_lossy().into_owned();
     fs::write(&key, SECRET).expect("is written");
     let flags = ["--archive-url", &place.url, "--archive-keys", &key];
-    let mut cluster = Cluster::with_flags(name, 3, &flags);
-    cluster.start_missing();
-    cluster.wait_until_ready().await.expect("they start");
+    let cluster = Cluster::running(name, 3, &flags).await;
     place.awaits(1);
     let leader = cluster.leader().await.expect("one leads");
     (cluster, leader, key)
 }
 
-fn start_with(cluster: &mut Cluster, at: usize, flags: &[&str]) {
-    let mut command = cluster.command(at);
-    cluster.start_as(at, command.args(flags));
-}
-
 /// Forces a member whose start must be refused. Returns its log.
 fn refusal(cluster: &mut Cluster, at: usize) -> String {
-    start_with(cluster, at, &[FORCE]);
+    cluster.start_with(at, &[FORCE]);
     let said = cluster.ends(at, 1);
     cluster.take(at);
     said
@@ -48,12 +41,11 @@ fn refusal(cluster: &mut Cluster, at: usize) -> String {
 
 async fn client(cluster: &mut Cluster, at: usize) -> KvClient {
     cluster.wait_until_ready().await.expect("the members start");
-    KvClient::new(cluster.channel(at).await)
+    cluster.kv(at).await
 }
 
 async fn has_order(cluster: &mut Cluster, at: usize) -> bool {
-    let answer = client(cluster, at).await.range(get("order")).await.expect("it is read");
-    answer.into_inner().count == 1
+    read(&client(cluster, at).await, get("order")).await.count == 1
 }
 
 /// Puts a key, waits until the archive has it, and kills all members.
@@ -81,14 +73,11 @@ async fn a_longer_log_of_a_losing_term_is_refused_and_the_printed_restore_has_th
     archive_order(&mut cluster, others[0], &place).await;
 
     let (data_dir, copy) = (cluster.layout.data_dir(survivor), place.scratch.path().join("copy"));
-    let succeeds = |command: &mut Command| command.status().expect("it runs").success();
-    assert!(succeeds(Command::new("cp").arg("-a").args([&data_dir, &copy])));
+    copy_all(&data_dir, &copy);
     let said = refusal(&mut cluster, survivor);
     has_all(&said, &["the archive has writes that this member lacks, up to revision 2 ", ACCEPT]);
-    assert!(
-        succeeds(Command::new("diff").arg("-r").args([&data_dir, &copy])),
-        "a file has changed"
-    );
+    let (code, differences) = printed(Command::new("diff").arg("-r").args([&data_dir, &copy]));
+    assert_eq!(code, Some(0), "a file has changed: {differences}");
 
     let printed = said.split('`').find_map(|part| part.strip_prefix("holdfast util "));
     let printed = printed.expect("it prints a command").replace("SECRET-KEY-FILE", &key);
@@ -112,9 +101,8 @@ async fn a_member_is_forced_if_it_has_all_archived_writes_or_the_flag_gives_them
     has_all(&said, &["the archive has writes that this member lacks"]);
     place.leave();
     has_all(&refusal(&mut cluster, leader), &["it cannot be read", ACCEPT]);
-    fs::remove_file(&place.url)
-        .and_then(|()| fs::create_dir(&place.url))
-        .expect("is a mount point");
+    fs::remove_file(&place.url).expect("it is ours");
+    fs::create_dir(&place.url).expect("is a mount point");
     has_all(&refusal(&mut cluster, leader), &["the archive has nothing of this cluster", ACCEPT]);
     fs::remove_dir(&place.url).and_then(|()| fs::write(&place.url, "")).expect("is still empty");
     place.come_back();
@@ -122,15 +110,15 @@ async fn a_member_is_forced_if_it_has_all_archived_writes_or_the_flag_gives_them
     has_all(&refusal(&mut cluster, lagging), &["Add --archive-url", "member/archived"]);
     cluster.layout.flags = flags;
 
-    start_with(&mut cluster, leader, &[FORCE]);
+    cluster.start_with(leader, &[FORCE]);
     assert!(has_order(&mut cluster, leader).await);
     cluster.kill(leader);
     let accept = accepting_flag(&said);
-    start_with(&mut cluster, lagging, &[FORCE, &accept]);
+    cluster.start_with(lagging, &[FORCE, &accept]);
     assert!(!has_order(&mut cluster, lagging).await);
 
     cluster.kill(lagging);
     place.leave();
-    start_with(&mut cluster, lagging, &[FORCE, &accept]);
+    cluster.start_with(lagging, &[FORCE, &accept]);
     assert_ne!(accepting_flag(&cluster.ends(lagging, 1)), accept, "the value holds only once");
 }

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::queue::Place;
 use super::{SECRET, await_status, json_of, restored};
-use crate::rig::{Server, ctl, has_all, run, util};
+use crate::rig::{Server, ctl, has_all, util, util_fails};
 
 const NEW_SECRET: &str =
     "AGE-SECRET-KEY-1734R55DUG05VEF3WLDF9EEAKGL7TUF7KKRZX2YW9J30TD350UQTQHNS7ES";
@@ -69,8 +69,7 @@ async fn each_key_restores_what_the_list_shows_for_it() {
             .map(|(name, keys)| key_file(&place, name, keys));
     let with = |keys| ["--from", &place.url, "--archive-keys", keys];
     let mut server = stopped_member("archive-new-keys", &place, &old).await;
-    let (succeeded, said) = run("util", &[&["snapshot", "list"], &with(&new)[..]].concat());
-    assert!(!succeeded && said.contains("encrypted for other keys"), "{said}");
+    util_fails(&[&["snapshot", "list"], &with(&new)[..]].concat(), "encrypted for other keys");
     server.layout.flags.push(format!("--archive-keys={new}"));
     server.restart().await;
     server
@@ -92,7 +91,6 @@ async fn each_key_restores_what_the_list_shows_for_it() {
     }
     let data_dir = format!("--data-dir={}", place.scratch.path().join("stale").display());
     let restore = [&["snapshot", "restore", &data_dir], &with(&old)[..]].concat();
-    let (succeeded, said) = run("util", &restore);
-    assert!(!succeeded && said.contains("encrypted for other keys"), "{said}");
+    util_fails(&restore, "encrypted for other keys");
     util(&[&restore[..], &["--to-revision=2"]].concat());
 }

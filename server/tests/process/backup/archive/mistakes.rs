@@ -1,15 +1,15 @@
 //! Tests that a rolled-back member, an empty one or a restored copy spoils no restore from its archive.
 
 use std::fs;
-use std::io::Read;
 use std::path::Path;
 use std::process::Command;
 
+use holdfast_jepsen::harness::gunzip;
 use serde_json::json;
 
 use super::queue::Place;
 use super::{json_of, moment, restored};
-use crate::rig::{Server, ctl, has_all, run, util};
+use crate::rig::{Server, ctl, has_all, run, util, util_fails};
 
 fn keys(server: &Server) -> String {
     let keys = ctl(server, &["get", "", "--prefix", "--keys-only"]);
@@ -19,9 +19,7 @@ fn keys(server: &Server) -> String {
 /// Runs a restore that must fail, and returns its error.
 fn refusal(place: &Place) -> String {
     let unused = format!("--data-dir={}", place.scratch.path().join("unused").display());
-    let (succeeded, said) = run("util", &["snapshot", "restore", "--from", &place.url, &unused]);
-    assert!(!succeeded, "{said}");
-    said
+    util_fails(&["snapshot", "restore", "--from", &place.url, &unused], "")
 }
 
 fn copy(from: &Path, to: &Path) {
@@ -134,17 +132,14 @@ async fn an_archive_of_format_1_is_restored_up_to_where_its_histories_diverge() 
     fs::create_dir_all(cluster.join("base")).expect("is made");
     copy(&fixture.join("log"), &cluster.join("log"));
     let base = "base/00000000000000000004-t1-r1-20261230T202433.119Z.db";
-    let packed = fs::File::open(fixture.join(format!("{base}.gz"))).expect("it is there");
-    let mut bytes = Vec::new();
-    flate2::read::GzDecoder::new(packed).read_to_end(&mut bytes).expect("it is whole");
+    let bytes = gunzip(&fixture.join(format!("{base}.gz")));
     fs::write(cluster.join(base), bytes).expect("is written");
 
     let from = ["--from", &place.url];
     let new = restored("archive-released", &from, &["--to-revision", "3"]).await;
     assert_eq!(keys(&new), "first undone");
     has_all(&refusal(&place), &["another history", "--to-revision 3"]);
-    let (succeeded, said) = run("util", &[&["snapshot", "verify"], &from[..]].concat());
-    assert!(!succeeded && said.contains("another history"), "{said}");
+    util_fails(&["snapshot", "verify", from[0], from[1]], "another history");
     let mixed = format!("--data-dir={}", place.scratch.path().join("mixed").display());
     let said = util(&[&["snapshot", "restore", "--skip-hash-check", &mixed], &from[..]].concat());
     has_all(&said, &["the state is that of revision 4", "Warning: the changes after revision 3"]);

@@ -3,16 +3,17 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use holdfast_jepsen::harness::{Folder, Signal};
 use holdfast_storage::disk::rename_file;
 
 use super::forced::accepting_flag;
 use super::{await_revision, restored};
-use crate::proto::etcdserverpb::KvClient;
-use crate::rig::{Cluster, Server, ctl, has_all, http_get, put, revision, run, scratch, util};
+use crate::rig::{
+    Cluster, Server, blocking_poll, copy_all, ctl, has_all, http_get, put, revision, scratch, util,
+    util_fails,
+};
 
 pub(super) struct Place {
     pub url: String,
@@ -39,17 +40,12 @@ impl Place {
 
     /// Waits until the archive has all revisions up to this one.
     fn awaits_all(&self, revision: i64) {
-        let start = Instant::now();
-        loop {
+        blocking_poll(&format!("the archive has all up to {revision}"), || {
             let listed = self.list();
             let rest = listed.split_once("revisions 1 to ").map(|(_, rest)| rest);
             let last = rest.and_then(|rest| rest.split_once(',')?.0.parse().ok());
-            if last >= Some(revision) {
-                return;
-            }
-            assert!(start.elapsed() < Duration::from_secs(45), "not up to {revision}: {listed}");
-            std::thread::sleep(Duration::from_millis(100));
-        }
+            (last >= Some(revision), listed)
+        });
     }
 
     pub(super) fn list(&self) -> String {
@@ -100,7 +96,7 @@ async fn the_log_keeps_what_the_archive_lacks_across_a_restart() {
 
 /// Stops three members at once while a client writes. Returns the last acknowledged revision.
 async fn stop_under_load(cluster: &mut Cluster) -> i64 {
-    let mut kv = KvClient::new(cluster.channel(0).await);
+    let mut kv = cluster.kv(0).await;
     // With this much log, a member makes a checkpoint when it stops.
     let (value, mut revisions) = ("1".repeat(50_000), Vec::new());
     while let Ok(answer) = kv.put(put("a", &value)).await {
@@ -149,7 +145,7 @@ async fn a_forced_cluster_begins_a_timeline_however_late_it_reaches_the_archive(
     let mut server = place.member("archive-forcing").await;
     server.stop().await;
     let (data, copy) = (server.layout.data_dir(0), place.scratch.path().join("copy"));
-    assert!(Command::new("cp").arg("-a").args([&data, &copy]).status().expect("runs").success());
+    copy_all(&data, &copy);
     server.restart().await;
     put_all(&server, (0..10).map(|_| "lost".to_owned())).await;
     server.stop().await;
@@ -195,6 +191,5 @@ async fn an_archive_without_a_snapshot_is_an_error_and_a_failed_delete_a_warning
 
     server.kill();
     fs::remove_dir_all(place.folder("base")).expect("it is ours");
-    let (succeeded, said) = run("util", &["snapshot", "list", "--from", &place.url]);
-    assert!(!succeeded && said.contains("nothing can be restored"), "{said}");
+    util_fails(&["snapshot", "list", "--from", &place.url], "nothing can be restored");
 }

@@ -3,25 +3,21 @@
 
 use std::fs;
 
-use pb::KvClient;
-
-use crate::proto::etcdserverpb as pb;
-use crate::rig::{Cluster, get, has_all};
+use crate::rig::{Cluster, get, has_all, read};
 
 const FORCE: &[&str] = &["--force-new-cluster"];
 const ALL: &[usize] = &[0, 1, 2];
 
 impl Cluster {
     pub(crate) async fn revision(&self, at: usize) -> i64 {
-        let answer = KvClient::new(self.channel(at).await).range(get("x")).await;
-        answer.expect("it answers").into_inner().header.expect("it has a header").revision
+        read(&self.kv(at).await, get("x")).await.header.expect("it has a header").revision
     }
 
-    /// Three members that all have served.
-    async fn of_three(name: &str) -> Cluster {
-        let cluster = Cluster::begin(name, 3, 3);
+    /// Three members that all have served, and have the key `before`. Further places stay empty.
+    pub(super) async fn of_three(name: &str, places: usize) -> Cluster {
+        let cluster = Cluster::begin(name, places, 3);
         for at in 0..3 {
-            cluster.put(at, "first").await;
+            cluster.put(at, "before").await;
         }
         cluster
     }
@@ -29,7 +25,7 @@ impl Cluster {
 
 #[tokio::test]
 async fn a_forgotten_flag_does_not_split_a_cluster_that_works() {
-    let mut cluster = Cluster::of_three("forced-forgotten").await;
+    let mut cluster = Cluster::of_three("forced-forgotten", 3).await;
     cluster.kill(0);
     cluster.put(1, "meanwhile").await;
     cluster.start_in(0, ALL, "new", FORCE);
@@ -55,7 +51,7 @@ async fn a_forgotten_flag_does_not_split_a_cluster_that_works() {
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn no_member_is_forced_beside_a_peer_that_was_forced_before() {
-    let mut cluster = Cluster::of_three("forced-twice").await;
+    let mut cluster = Cluster::of_three("forced-twice", 3).await;
     (0..3).for_each(|at| cluster.kill(at));
     cluster.start_in(0, ALL, "new", FORCE);
     cluster.put(0, "forced").await;
@@ -66,7 +62,7 @@ async fn no_member_is_forced_beside_a_peer_that_was_forced_before() {
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_lagging_survivor_is_forced_beside_wiped_peers_and_skips_the_revisions_it_lacks() {
-    let mut cluster = Cluster::of_three("forced-lagging").await;
+    let mut cluster = Cluster::of_three("forced-lagging", 3).await;
     cluster.kill(0);
     cluster.put(1, "lost").await;
     let seen = cluster.revision(1).await;
@@ -79,7 +75,7 @@ async fn a_lagging_survivor_is_forced_beside_wiped_peers_and_skips_the_revisions
     cluster.start_in(0, ALL, "new", FORCE);
     cluster.put(0, "forced").await;
     let raised = cluster.revision(0).await;
-    assert!(raised > seen + 1_000_000_000 && cluster.has(0, "first").await, "{raised}");
+    assert!(raised > seen + 1_000_000_000 && cluster.has(0, "before").await, "{raised}");
     let (said, _) = cluster.ctl(0, &["get", "lost", &format!("--rev={seen}")]);
     has_all(&said, &["has been compacted"]);
 

@@ -4,11 +4,10 @@
 //! the restore tool, the exit codes and the messages.
 
 use std::fs;
-use std::process::Command;
 
 use holdfast_storage::disk::rename_file;
 
-use crate::rig::{Cluster, has_all, util};
+use crate::rig::{Cluster, copy_all, has_all};
 
 impl Cluster {
     /// Adds the voter `new` through the first of `all`, and waits until it serves.
@@ -23,9 +22,7 @@ impl Cluster {
     /// Replaces the data of one of three members by a snapshot, with the old flags.
     fn restore(&mut self, at: usize, snapshot: &str) {
         fs::remove_dir_all(self.layout.data_dir(at)).expect("its data can be removed");
-        let flags = self.identity(at);
-        let flags = flags.iter().map(String::as_str);
-        util(&["snapshot", "restore", snapshot].into_iter().chain(flags).collect::<Vec<_>>());
+        self.restore_as_founder(at, &[snapshot]);
         self.start_in(at, &[0, 1, 2], "new", &[]);
     }
 }
@@ -38,7 +35,7 @@ async fn an_old_copy_of_the_only_voter_stops_for_good_and_names_its_writes() {
     cluster.kill(0);
     let data = cluster.layout.data_dir(0);
     let copy = data.with_extension("copy");
-    assert!(Command::new("cp").arg("-a").args([&data, &copy]).status().expect("runs").success());
+    copy_all(&data, &copy);
     cluster.start_in(0, &[0], "new", &[]);
     cluster.grow(1, &[0, 1]).await;
     (0..2).for_each(|at| cluster.kill(at));

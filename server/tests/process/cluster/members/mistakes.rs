@@ -6,21 +6,14 @@
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use holdfast_jepsen::harness::free_port;
 use holdfast_storage::disk::rename_file;
 
-use super::pb::KvClient;
-use crate::rig::{Cluster, binary, has_all, http_get, put, run};
+use crate::rig::{Cluster, copy_all, free_port, has_all, holdfast, http_get, put, run};
 
 const ALL: &[usize] = &[0, 1, 2];
-
-fn copy(from: &Path, to: &Path) {
-    assert!(Command::new("cp").arg("-a").args([from, to]).status().expect("runs").success());
-}
 
 /// The arguments of the last command for `ctl` that a log advises.
 pub(super) fn advised_command(log: &str) -> Vec<String> {
@@ -30,9 +23,18 @@ pub(super) fn advised_command(log: &str) -> Vec<String> {
 
 impl Cluster {
     async fn acknowledges(&self, at: usize) -> bool {
-        let mut kv = KvClient::new(self.channel(at).await);
+        let mut kv = self.kv(at).await;
         let answer = tokio::time::timeout(Duration::from_secs(2), kv.put(put("probe", "v")));
         matches!(answer.await, Ok(Ok(_)))
+    }
+
+    /// Runs `member replace` at member 1 until it says when to start the member. Returns that line.
+    fn begin_replacement(&self, command: &mut Command) -> (Child, String) {
+        command.args(["--endpoints", &self.client_url(1)]);
+        let mut child = command.stderr(Stdio::piped()).spawn().expect("it starts");
+        let lines = BufReader::new(child.stderr.as_mut().expect("is piped")).lines();
+        let line = lines.map_while(Result::ok).find(|line| line.contains("Waiting for it"));
+        (child, line.expect("the command says when to start the member"))
     }
 
     /// Waits until a member logs this reason for being fenced. Returns the log.
@@ -58,7 +60,7 @@ async fn a_clone_counts_for_no_quorum_until_the_operator_updates_the_peer_url() 
     cluster.put(2, "before").await;
     let id = format!("{:x}", cluster.id(2).await);
     cluster.kill_together(&[1, 2]);
-    copy(&cluster.layout.data_dir(2), &cluster.layout.data_dir(3));
+    copy_all(&cluster.layout.data_dir(2), &cluster.layout.data_dir(3));
     cluster.start_in(3, &[0, 1, 3], "new", &[]);
     let (said, url) =
         (cluster.is_fenced(3, "do not reach this process").await, cluster.peer_url(3));
@@ -74,10 +76,7 @@ async fn a_clone_counts_for_no_quorum_until_the_operator_updates_the_peer_url() 
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_majority_with_new_names_and_addresses_serves_again_under_its_old_names() {
-    let mut cluster = Cluster::begin("renamed-majority", 5, 3);
-    for at in [0, 1, 2] {
-        cluster.put(at, "before").await;
-    }
+    let mut cluster = Cluster::of_three("renamed-majority", 5).await;
     cluster.kill_together(&[1, 2]);
     for (from, to) in [(1, 3), (2, 4)] {
         rename_file(&cluster.layout.data_dir(from), &cluster.layout.data_dir(to))
@@ -122,10 +121,7 @@ async fn a_fenced_member_offers_no_snapshot_while_its_log_may_have_enabled_users
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn the_advised_command_replaces_a_member_that_has_lost_its_data_and_has_a_new_name() {
-    let mut cluster = Cluster::begin("renamed-lost", 3, 3);
-    for at in [0, 1, 2] {
-        cluster.put(at, "before").await;
-    }
+    let mut cluster = Cluster::of_three("renamed-lost", 3).await;
     let id = cluster.id(2).await;
     // A command with an unknown id must not act on the member that happens to have the URL.
     let (url, endpoint) = (cluster.peer_url(2), cluster.client_url(1));
@@ -139,12 +135,8 @@ async fn the_advised_command_replaces_a_member_that_has_lost_its_data_and_has_a_
     cluster.start_in(2, ALL, "existing", &flags);
     let words = advised_command(&cluster.ends(2, 1));
     assert_eq!(words[..3], ["member", "replace", &format!("{id:x}")]);
-    let mut command = Command::new(binary());
-    command.arg("ctl").args(words).args(["--endpoints", &cluster.client_url(1)]);
-    let mut command = command.stderr(Stdio::piped()).spawn().expect("it starts");
-    let mut lines = BufReader::new(command.stderr.take().expect("is piped")).lines();
-    let line = lines.by_ref().map_while(Result::ok).find(|line| line.contains("Waiting for it"));
-    has_all(&line.expect("the command says when to start the member"), &["Start new ", "new=http"]);
+    let (mut command, line) = cluster.begin_replacement(holdfast(&["ctl"]).args(words));
+    has_all(&line, &["Start new ", "new=http"]);
     cluster.start_in(2, ALL, "existing", &flags);
     cluster.put(2, "after").await;
     assert!(cluster.has(2, "before").await && command.wait().expect("it ends").success());
@@ -156,7 +148,7 @@ async fn a_clone_with_the_name_of_its_original_stays_refused_when_it_starts_agai
     let mut cluster = Cluster::begin("twin", 4, 3);
     cluster.put(2, "before").await;
     cluster.kill(2);
-    copy(&cluster.layout.data_dir(2), &cluster.layout.data_dir(3));
+    copy_all(&cluster.layout.data_dir(2), &cluster.layout.data_dir(3));
     cluster.start_in(2, ALL, "new", &[]);
     cluster.put(2, "original").await;
     let flags = ["--name", "m3"];
@@ -177,12 +169,8 @@ async fn the_founder_of_a_grown_cluster_returns_with_the_flags_that_member_repla
     cluster.grow(2, ALL).await;
     cluster.kill(0);
     fs::remove_dir_all(cluster.layout.data_dir(0)).expect("its data can be removed");
-    let mut command = Command::new(binary());
-    command.args(["ctl", "member", "replace", "m1", "--endpoints", &cluster.client_url(1)]);
-    let mut command = command.stderr(Stdio::piped()).spawn().expect("it starts");
-    let mut lines = BufReader::new(command.stderr.take().expect("is piped")).lines();
-    let line = lines.by_ref().map_while(Result::ok).find(|line| line.contains("Waiting for it"));
-    let line = line.expect("the command says when to start the member");
+    let mut replace = holdfast(&["ctl", "member", "replace", "m1"]);
+    let (mut command, line) = cluster.begin_replacement(&mut replace);
     let flags = line.split(' ').filter(|word| word.starts_with("--initial-cluster"));
     cluster.start_in(0, &[0], "new", &Vec::from_iter(flags));
     cluster.put(0, "after").await;
@@ -196,7 +184,7 @@ async fn a_member_ahead_of_a_rolled_back_majority_is_fenced_and_keeps_its_writes
     let saved = |cluster: &Cluster, at| cluster.layout.data_dir(at).with_extension("saved");
     cluster.put(2, "before").await;
     cluster.kill_together(ALL);
-    (0..2).for_each(|at| copy(&cluster.layout.data_dir(at), &saved(&cluster, at)));
+    (0..2).for_each(|at| copy_all(&cluster.layout.data_dir(at), &saved(&cluster, at)));
     (0..3).for_each(|at| cluster.start_in(at, ALL, "new", &[]));
     for key in ["undone", "makes the commit durable"] {
         cluster.put(2, key).await;
@@ -226,20 +214,13 @@ async fn a_member_ahead_of_a_rolled_back_majority_is_fenced_and_keeps_its_writes
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn empty_members_are_fenced_when_the_last_member_with_data_returns() {
-    let mut cluster = Cluster::begin("last-copy", 3, 3);
-    for at in [0, 1, 2] {
-        cluster.put(at, "real").await;
-    }
+    let mut cluster = Cluster::of_three("last-copy", 3).await;
     cluster.kill_together(ALL);
-    let metrics = [(); 2].map(|()| free_port().expect("a port is free"));
+    let metrics = [(); 2].map(|()| free_port());
     for (at, port) in metrics.iter().enumerate() {
         fs::remove_dir_all(cluster.layout.data_dir(at)).expect("its data can be removed");
-        cluster.start_in(
-            at,
-            ALL,
-            "new",
-            &[&format!("--listen-metrics-urls=http://127.0.0.1:{port}")],
-        );
+        let flag = format!("--listen-metrics-urls=http://127.0.0.1:{port}");
+        cluster.start_in(at, ALL, "new", &[&flag]);
     }
     for at in 0..2 {
         assert_eq!(cluster.members(at).await.len(), 3);

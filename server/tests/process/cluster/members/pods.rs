@@ -6,22 +6,15 @@ use std::fs;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
-use crate::rig::{Cluster, binary, has_all, run};
+use crate::rig::{Cluster, binary, has_all, holdfast, printed, run};
 
 const AUTO: &str = "--auto-replace";
 
 impl Cluster {
     fn scale(&self, wanted: &[usize], more: &[&str]) -> Command {
         let urls: Vec<String> = wanted.iter().map(|at| self.peer_url(*at)).collect();
-        let mut command = Command::new(binary());
-        command.args([
-            "util",
-            "pod",
-            "scale",
-            "--give-up-after=1m",
-            "--peer-urls",
-            &urls.join(","),
-        ]);
+        let mut command = holdfast(&["util", "pod", "scale", "--give-up-after=1m"]);
+        command.args(["--peer-urls", &urls.join(",")]);
         command.args(more).env("ETCDCTL_ENDPOINTS", self.client_url(0));
         command.env("ETCDCTL_COMMAND_TIMEOUT", "2s");
         command
@@ -35,9 +28,8 @@ impl Cluster {
 
 /// The output of a command that must end with this code.
 fn ends(command: &mut Command, code: i32) -> String {
-    let output = command.output().expect("the binary runs");
-    let said = String::from_utf8_lossy(&[output.stderr, output.stdout].concat()).into_owned();
-    assert_eq!(output.status.code(), Some(code), "{said}");
+    let (found, said) = printed(command);
+    assert_eq!(found, Some(code), "{said}");
     said
 }
 
@@ -121,9 +113,8 @@ async fn only_the_first_member_of_an_empty_cluster_restores() {
     let mut cluster = Cluster::prepare("pod-restore", 3);
     let flags = [0, 1].map(|at| cluster.arguments(at));
     let restore = |at: usize, installing: &str| {
-        let mut command = Command::new(binary());
-        command.args(["util", "pod", "restore", "--from", &archive, "--installing", installing]);
-        command.arg("--").args(&flags[at]);
+        let mut command = holdfast(&["util", "pod", "restore", "--from", &archive]);
+        command.args(["--installing", installing, "--"]).args(&flags[at]);
         command
     };
     has_all(&ends(&mut restore(0, "false"), 0), &["already installed"]);
@@ -158,15 +149,11 @@ async fn only_the_first_member_of_an_empty_cluster_restores() {
 async fn a_snapshot_leaves_one_pod_and_enters_another_through_pipes() {
     let source = Cluster::begin("pod-pipe", 1, 1);
     source.put(0, "piped").await;
-    let mut save = Command::new(binary());
-    save.args(["ctl", "snapshot", "save", "--stdout"]);
+    let mut save = holdfast(&["ctl", "snapshot", "save", "--stdout"]);
     let saved =
         save.env("HOLDFAST_DEFAULT_ENDPOINTS", source.client_url(0)).output().expect("it runs");
-    ends(
-        save.env("HOLDFAST_DEFAULT_ENDPOINTS", "unix://none")
-            .args(["--endpoints", &source.client_url(0)]),
-        0,
-    );
+    save.env("HOLDFAST_DEFAULT_ENDPOINTS", "unix://none");
+    ends(save.args(["--endpoints", &source.client_url(0)]), 0);
 
     let mut cluster = Cluster::prepare("pod-upload", 1);
     let folder = cluster.layout.dir.to_path_buf();

@@ -4,13 +4,12 @@
 //! cover the start, the files, TLS, the command, the log and the metrics.
 
 use std::fs;
-use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Stdio;
 
 use holdfast_jepsen::harness::{Authority, Tls};
 
-use super::{PATIENCE, pb};
-use crate::rig::{Cluster, binary, has_all, http_get};
+use super::pb;
+use crate::rig::{Cluster, has_all, holdfast, http_get, until};
 
 pub(super) const AUTO: &str = "--auto-replace";
 pub(super) const READY: &str = "ready to serve client requests";
@@ -77,8 +76,7 @@ async fn a_follower_and_the_leader_return_with_empty_disks_and_keep_their_new_id
     let leader = cluster.leader().await.expect("one leads");
     let old = cluster.id(leader).await;
     cluster.wipe(leader);
-    let mut command = cluster.command(leader);
-    cluster.start_as(leader, command.arg("--initial-cluster-state=existing"));
+    cluster.start_with(leader, &["--initial-cluster-state=existing"]);
     cluster.returns(leader, old).await;
 }
 
@@ -169,11 +167,8 @@ async fn with_tls_a_member_returns_only_with_a_peer_certificate() {
     cluster.fill().await;
     cluster.wipe(2);
     start(&mut cluster, 2);
-    let began = Instant::now();
-    while !(0..2).any(|at| cluster.layout.log_text(at).contains("without a peer certificate")) {
-        assert!(began.elapsed() < PATIENCE, "no leader refuses the request");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    let refuses = |at| cluster.layout.log_text(at).contains("without a peer certificate");
+    until("a leader refuses the request", async || (0..2).any(refuses)).await;
 }
 
 #[tokio::test]
@@ -190,8 +185,7 @@ async fn the_command_replaces_a_stopped_member_and_continues_after_an_interrupti
     cluster.wipe(2);
     cluster.put(0, "without").await;
     let replace = ["member", "replace", &name, "--command-timeout=2s"];
-    let mut first = Command::new(binary());
-    first.args(["ctl", "member", "replace", &format!("n{old:x}"), replace[3]]);
+    let mut first = holdfast(&["ctl", "member", "replace", &format!("n{old:x}"), replace[3]]);
     first.args(["--endpoints", &cluster.client_url(0)]);
     let mut first = first.stderr(Stdio::null()).spawn().expect("the binary runs");
     for at in 0..2 {

@@ -1,6 +1,6 @@
 //! A stand-in for the only voter of an etcd cluster. It serves the peer URL, and commits each entry at once.
 
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use holdfast_etcd_peer::raftpb::{self, ConfChange, Entry, Message};
 use holdfast_etcd_peer::stream::Kind;
+use holdfast_jepsen::harness::mock_s3;
 use prost::Message as _;
 use serde_json::{Value, json};
 
@@ -119,20 +120,11 @@ impl Leader {
     }
 
     fn serve(&self, mut stream: &TcpStream) -> io::Result<()> {
-        let mut reader = BufReader::new(stream);
-        let head: Vec<String> = reader
-            .by_ref()
-            .lines()
-            .map_while(Result::ok)
-            .take_while(|line| !line.is_empty())
-            .collect();
-        let Some(path) = head.first().and_then(|line| line.split(' ').nth(1)) else {
-            return Ok(());
-        };
-        let length =
-            head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+        let head = mock_s3::head(&mut stream)?;
+        let path = head.split(' ').nth(1).unwrap_or_default();
+        let length = mock_s3::header(&head, "content-length").and_then(|it| it.parse().ok());
         let mut body = vec![0; length.unwrap_or(0)];
-        reader.read_exact(&mut body)?;
+        stream.read_exact(&mut body)?;
         let is_stream = path == "/raft/stream/message/f1";
         let (status, text) =
             if is_stream { (200, String::new()) } else { self.state().page(path, body) };

@@ -66,9 +66,8 @@ async fn run(case: u64, program: Option<&PathBuf>) -> usize {
     if let Some(program) = program {
         cluster.layout.binary = program.clone();
     }
-    cluster.start_missing();
-    cluster.wait_until_ready().await.expect("it starts");
-    let mut kv = KvClient::new(cluster.channel(0).await);
+    cluster.run_missing().await;
+    let mut kv = cluster.kv(0).await;
     for key in KEYS {
         kv.put(put(key, "value")).await.expect("is put");
     }

@@ -2,22 +2,16 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
 
 use super::{Damage, Lone, files, keys, run_util, served, text};
-use crate::rig::{ctl, has_all, http_get, scratch};
+use crate::rig::{ctl, has_all, http_get, poll, scratch};
 
 const FLAG: &str = "--archive-url";
 
 /// Waits until the archive's listing has this text.
 async fn archived(url: &str, wanted: &str) {
-    for _ in 0..300 {
-        if run_util(&["snapshot", "list", "--from", url]).1.contains(wanted) {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    panic!("the archive has no {wanted:?}");
+    let list = async || run_util(&["snapshot", "list", "--from", url]).1;
+    poll(&format!("the archive has {wanted:?}"), list, |said| said.contains(wanted)).await;
 }
 
 #[tokio::test]
