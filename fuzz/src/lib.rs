@@ -163,6 +163,20 @@ fn crc_of(page: &[u8; PAGE]) -> u32 {
     u32::from_le_bytes(*page.first_chunk().expect("a page is longer than its checksum"))
 }
 
+/// Makes a program of a target: a fuzzer under `cargo fuzz`, and otherwise a call of [`replay`].
+#[macro_export]
+macro_rules! main {
+    ($target:path) => {
+        #[cfg(fuzzing)]
+        libfuzzer_sys::fuzz_target!(|data: &[u8]| $target(data));
+
+        #[cfg(not(fuzzing))]
+        fn main() -> std::io::Result<()> {
+            $crate::replay($target)
+        }
+    };
+}
+
 /// Runs the inputs in the files that the command line names, to examine a crash without the fuzzer.
 pub fn replay(target: fn(&[u8])) -> std::io::Result<()> {
     for path in std::env::args_os().skip(1) {
