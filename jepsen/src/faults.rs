@@ -35,11 +35,11 @@ use std::time::{Duration, Instant};
 
 use tokio::runtime::Runtime;
 
-use crate::harness::{Folder, Side};
+use crate::harness::{Folder, Side, at};
 pub use kinds::{Fault, Placement, Workload};
 pub use options::{Network, Options, TlsUse};
 use plan::{Plan, Possible};
-use programs::{Programs, at};
+use programs::Programs;
 use round::Record;
 pub use stock_clients::Language;
 pub use summary::Summary;

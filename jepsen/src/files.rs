@@ -17,7 +17,6 @@ mod site;
 mod table;
 
 use std::fs;
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::atomic::AtomicUsize;
@@ -26,8 +25,9 @@ use std::time::Instant;
 
 use clap::{Args, value_parser};
 
-use crate::faults::programs::at;
-use crate::harness::{Side, check_built, default_holdfast};
+use crate::faults::injector::files::remove;
+use crate::harness::{Side, at, check_built, default_holdfast};
+use crate::runs::{exit_code, in_parallel, print};
 use site::{Failure, Site};
 use table::{Procedure, Step};
 
@@ -65,8 +65,6 @@ enum Verdict {
 
 /// Runs the procedures, and prints the result of each.
 pub fn main(options: &Options) -> ExitCode {
-    // Write errors are ignored: the exit code gives the verdict even if nobody reads the output.
-    let print = |text: &str| drop(writeln!(std::io::stdout(), "{text}"));
     let procedures = match prepare(options) {
         Ok(procedures) => procedures,
         Err(error) => {
@@ -74,25 +72,20 @@ pub fn main(options: &Options) -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    let (next, counts) = (AtomicUsize::new(0), [const { AtomicUsize::new(0) }; 3]);
-    let work = || {
-        while let Some(procedure) = procedures.get(next.fetch_add(1, SeqCst)) {
-            let began = Instant::now();
-            let (verdict, text) = compare(procedure, options).unwrap_or_else(|error| {
-                (Verdict::Failed, format!("\n  the test cannot run: {error}"))
-            });
-            counts[verdict as usize].fetch_add(1, SeqCst);
-            let word = ["passed", "skipped", "FAILED"][verdict as usize];
-            print(&format!("{word}: {} ({:.0?}){text}", procedure.name, began.elapsed()));
-        }
-    };
-    std::thread::scope(|scope| (0..options.jobs).for_each(|_| drop(scope.spawn(work))));
+    let counts = [const { AtomicUsize::new(0) }; 3];
+    in_parallel(options.jobs, procedures.len() as u64, |number| {
+        let procedure = &procedures[number as usize];
+        let began = Instant::now();
+        let (verdict, text) = compare(procedure, options)
+            .unwrap_or_else(|error| (Verdict::Failed, format!("\n  the test cannot run: {error}")));
+        counts[verdict as usize].fetch_add(1, SeqCst);
+        let word = ["passed", "skipped", "FAILED"][verdict as usize];
+        print(&format!("{word}: {} ({:.0?}){text}", procedure.name, began.elapsed()));
+    });
     let [passed, _, failed] = counts.map(AtomicUsize::into_inner);
-    print(&format!(
-        "{passed} of {} procedures have passed, {failed} have failed",
-        procedures.len()
-    ));
-    if failed == 0 && passed > 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    let count = procedures.len();
+    print(&format!("{passed} of {count} procedures have passed, {failed} have failed"));
+    exit_code(failed == 0 && passed > 0)
 }
 
 /// Checks the programs and the table. Returns the chosen procedures.
@@ -121,9 +114,7 @@ fn compare(procedure: &Procedure, options: &Options) -> Result<(Verdict, String)
     let (mut verdict, mut text) = (Verdict::Passed, String::new());
     for (side, program) in [(Side::Etcd, &etcd), (Side::Holdfast, &options.binary)] {
         let folder = options.out.join(format!("{}.{}", procedure.name, side.name()));
-        if folder.exists() {
-            fs::remove_dir_all(&folder).map_err(at(&folder))?;
-        }
+        remove(&folder)?;
         let failure = Site::new(procedure, side, program, &folder)?.run().err();
         let (own, remark) = verdict_on(procedure, side, failure.as_ref());
         if let Some(Failure { step, why, .. }) = &failure {

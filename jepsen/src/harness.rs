@@ -52,7 +52,7 @@ pub use rustix::process::Signal;
 
 pub use authority::{Authority, Issued};
 pub use cluster::Cluster;
-pub use error::Error;
+pub use error::{Error, at};
 pub use etcd::trial::gunzip;
 pub use folder::Folder;
 pub use https::Https;
@@ -63,3 +63,4 @@ pub use process::{Process, kill_all, kill_all_at_exit};
 pub use programs::{build_etcd, check_built, default_holdfast, version};
 pub use side::Side;
 pub use tls::Tls;
+pub use wait::retry;

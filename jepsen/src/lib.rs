@@ -14,6 +14,7 @@ pub mod faults;
 pub mod files;
 pub mod harness;
 pub mod power;
+pub mod runs;
 pub mod sweep;
 pub mod takeover;
 pub mod twin;

@@ -10,11 +10,11 @@
 //! arguments are invalid, and 130 after an interruption. In every case the members end with the
 //! program. [`twin::main`] has the exit codes of `twin`.
 
-use std::io::Write;
 use std::process::ExitCode;
 
 use clap::Parser;
 use holdfast_jepsen::harness::{kill_all, kill_all_at_exit};
+use holdfast_jepsen::runs::{exit_code, print};
 use holdfast_jepsen::{faults, files, power, takeover, twin};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -67,12 +67,10 @@ fn main() -> ExitCode {
 }
 
 fn run_fault_test(options: &faults::Options) -> ExitCode {
-    // Write errors are ignored: the exit code gives the verdict even if nobody reads the output.
-    let mut print = |text: &str| drop(writeln!(std::io::stdout(), "{text}"));
     match faults::run(options, &mut print) {
         Ok(summary) => {
             print(&format!("\n{summary}"));
-            if summary.failures().is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+            exit_code(summary.failures().is_empty())
         }
         Err(error) => {
             eprintln!("{error}");

@@ -13,7 +13,6 @@ mod rig;
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Mutex;
@@ -24,10 +23,10 @@ use clap::{Args, value_parser};
 
 use crate::faults::event_loop;
 use crate::faults::kinds::{given_or_all, name};
-use crate::faults::programs::at;
 use crate::faults::testbed::volume::FileSystem;
 use crate::faults::testbed::{mounts, on_own_thread};
-use crate::harness::{Folder, check_built, default_holdfast};
+use crate::harness::{Folder, at, check_built, default_holdfast};
+use crate::runs::{exit_code, in_parallel, print};
 use phases::Phase;
 use rig::Counts;
 
@@ -89,33 +88,29 @@ pub fn main(options: &Options) -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    let (next, failed) = (AtomicU64::new(0), AtomicU64::new(0));
+    let failed = AtomicU64::new(0);
     let totals = Mutex::new(BTreeMap::<Phase, Counts>::new());
     let rounds = options.rounds.map_or(plans.len() as u64, u64::from);
-    let work = || {
-        let numbers = std::iter::repeat_with(|| next.fetch_add(1, SeqCst));
-        for number in numbers.take_while(|number| *number < rounds) {
-            let seed = u64::from(options.seed) + number;
-            let plan = Plan { seed, ..plans[seed as usize % plans.len()] };
-            let (phase, file_system) = (name(&plan.phase), name(&plan.file_system));
-            let title = format!("seed {seed}: {phase}, {file_system}, {}", plan.disk_driver);
-            match play(plan, options) {
-                Ok(counts) => {
-                    print(&format!("{title}: passed"));
-                    totals.lock().expect("no panic").entry(plan.phase).or_default().add(counts);
-                }
-                Err(error) => {
-                    print(&format!("{title}: FAILED: {error}"));
-                    failed.fetch_add(1, SeqCst);
-                }
+    in_parallel(options.jobs, rounds, |number| {
+        let seed = u64::from(options.seed) + number;
+        let plan = Plan { seed, ..plans[seed as usize % plans.len()] };
+        let (phase, file_system) = (name(&plan.phase), name(&plan.file_system));
+        let title = format!("seed {seed}: {phase}, {file_system}, {}", plan.disk_driver);
+        match play(plan, options) {
+            Ok(counts) => {
+                print(&format!("{title}: passed"));
+                totals.lock().expect("no panic").entry(plan.phase).or_default().add(counts);
+            }
+            Err(error) => {
+                print(&format!("{title}: FAILED: {error}"));
+                failed.fetch_add(1, SeqCst);
             }
         }
-    };
-    std::thread::scope(|scope| (0..options.jobs).for_each(|_| drop(scope.spawn(work))));
+    });
     let has_hit_all = print_totals(&totals.into_inner().expect("no panic"));
     let failed = failed.into_inner();
     print(&format!("{failed} of {rounds} rounds have failed"));
-    if failed == 0 && has_hit_all { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    exit_code(failed == 0 && has_hit_all)
 }
 
 /// The combinations that were asked for, and that this machine allows.
@@ -169,9 +164,4 @@ fn print_totals(totals: &BTreeMap<Phase, Counts>) -> bool {
     let missed = totals.iter().filter(|(_, counts)| counts.hits == 0);
     missed.inspect(|(phase, _)| print(&format!("FAILED: no cut has hit {}", name(*phase)))).count()
         == 0
-}
-
-/// The exit code has the verdict even if nobody reads the output.
-fn print(text: &str) {
-    drop(writeln!(std::io::stdout(), "{text}"));
 }

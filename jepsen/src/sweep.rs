@@ -15,12 +15,11 @@ use std::time::Duration;
 
 use crate::dice::Dice;
 use crate::faults::event_loop;
-use crate::faults::programs::at;
 use crate::faults::testbed::namespaces::{self, Namespaces};
 use crate::faults::testbed::relay::Shape;
 use crate::faults::testbed::volume::{FileSystem, Volume};
 use crate::faults::testbed::{Link, mounts, on_own_thread};
-use crate::harness::{Cluster, Folder, Layout};
+use crate::harness::{Cluster, Folder, Layout, at};
 use clients::Clients;
 pub use clients::Counts;
 use quota::Quota;

@@ -21,7 +21,6 @@ mod terminal;
 mod visitor;
 
 use std::fs;
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::atomic::AtomicU32;
@@ -33,10 +32,10 @@ use clap::{Args, value_parser};
 use crate::dice::Dice;
 use crate::faults::checkers::CHECKERS;
 use crate::faults::clients::{Clients, Setting};
-use crate::faults::programs::at;
 use crate::faults::round::Record;
 use crate::faults::{Workload, event_loop, page};
-use crate::harness::{check_built, default_holdfast};
+use crate::harness::{at, check_built, default_holdfast, retry};
+use crate::runs::{exit_code, in_parallel, print};
 use kubernetes::Kubernetes;
 use operator::Operator;
 use site::Site;
@@ -88,35 +87,29 @@ struct Plan {
 
 /// Runs the test, and prints the result of each run.
 pub fn main(options: &Options) -> ExitCode {
-    // Write errors are ignored: the exit code gives the verdict even if nobody reads the output.
-    let print = |text: &str| drop(writeln!(std::io::stdout(), "{text}"));
     if options.etcd.is_empty() {
         print("skipped: there is no etcd; name its folder with --etcd");
         return ExitCode::SUCCESS;
     }
-    let (begun, passed) = (AtomicU32::new(0), AtomicU32::new(0));
-    let work = || {
-        let numbers = std::iter::repeat_with(|| begun.fetch_add(1, SeqCst));
-        for number in numbers.take_while(|number| *number < options.runs) {
-            let plan = Plan::new(u64::from(options.seed) + u64::from(number), &options.etcd);
-            let (began, outcome) = (Instant::now(), run(&plan, options));
-            passed.fetch_add(outcome.is_ok().into(), SeqCst);
-            print(&format!(
-                "seed {}: {}, {}, {} authentication: {} after {:.0?}\n  {}",
-                plan.seed,
-                plan.etcd.display(),
-                if plan.goes_back { "there and back" } else { "with the switch" },
-                if plan.has_users { "with" } else { "without" },
-                if outcome.is_ok() { "passed" } else { "FAILED" },
-                began.elapsed(),
-                outcome.unwrap_or_else(|why| why).replace('\n', "\n  ")
-            ));
-        }
-    };
-    std::thread::scope(|scope| (0..options.jobs).for_each(|_| drop(scope.spawn(work))));
+    let passed = AtomicU32::new(0);
+    in_parallel(options.jobs, options.runs.into(), |number| {
+        let plan = Plan::new(u64::from(options.seed) + number, &options.etcd);
+        let (began, outcome) = (Instant::now(), run(&plan, options));
+        passed.fetch_add(outcome.is_ok().into(), SeqCst);
+        print(&format!(
+            "seed {}: {}, {}, {} authentication: {} after {:.0?}\n  {}",
+            plan.seed,
+            plan.etcd.display(),
+            if plan.goes_back { "there and back" } else { "with the switch" },
+            if plan.has_users { "with" } else { "without" },
+            if outcome.is_ok() { "passed" } else { "FAILED" },
+            began.elapsed(),
+            outcome.unwrap_or_else(|why| why).replace('\n', "\n  ")
+        ));
+    });
     let passed = passed.into_inner();
     print(&format!("{passed} of {} runs have passed", options.runs));
-    if passed == options.runs { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    exit_code(passed == options.runs)
 }
 
 impl Plan {
@@ -192,12 +185,7 @@ fn check_record(mut record: Record, folder: &Path) -> Result<String, String> {
 }
 
 /// Repeats an attempt until it succeeds. Returns its last error after [`PATIENCE`].
-fn patiently<T>(mut attempt: impl FnMut() -> Result<T, String>) -> Result<T, String> {
-    let began = Instant::now();
-    loop {
-        match attempt() {
-            Err(_) if began.elapsed() < PATIENCE => std::thread::sleep(Duration::from_millis(300)),
-            outcome => return outcome.map_err(|why| format!("after {PATIENCE:?}: {why}")),
-        }
-    }
+fn patiently<T>(attempt: impl FnMut() -> Result<T, String>) -> Result<T, String> {
+    let outcome = retry(PATIENCE, Duration::from_millis(300), attempt);
+    outcome.map_err(|why| format!("after {PATIENCE:?}: {why}"))
 }

@@ -29,13 +29,11 @@ use std::process::ExitCode;
 use clap::Args;
 
 use crate::faults::event_loop;
-use crate::faults::programs::at;
 use crate::harness;
-use crate::harness::{Cluster, Folder, Side};
+use crate::harness::{Cluster, Folder, Side, at};
 use certificates::Certificates;
 use client::{Access, ClusterClient};
 use generate::{Area, Generator};
-use restored::Target;
 use run::{Outcome, Source};
 use script::{Script, Setting};
 
@@ -97,8 +95,7 @@ pub const FLAGS: [&str; 2] = ["--bcrypt-cost", "4"];
 /// nothing could be compared.
 pub fn main(options: &Options) -> ExitCode {
     match run(options) {
-        Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => ExitCode::FAILURE,
+        Ok(has_passed) => crate::runs::exit_code(has_passed),
         Err(cause) => {
             eprintln!("twin: {cause}");
             ExitCode::from(2)
@@ -241,17 +238,10 @@ impl Twins<'_> {
             println!("  skipped: nobody can log in to save a snapshot");
             return Ok(Vec::new());
         }
-        let holdfast = &self.options.holdfast;
-        let out = &self.options.out;
-        let to_ours = Target {
-            side: Side::Holdfast,
-            server: holdfast.clone(),
-            util: vec![holdfast.clone(), "util".into()],
-        };
-        let util = vec![self.etcd.with_file_name("etcdutl")];
-        let to_theirs = Target { side: Side::Etcd, server: self.etcd.clone(), util };
-        let (mut differences, one) = restored::compare(holdfast, theirs, &to_ours, out).await?;
-        let (more, other) = restored::compare(holdfast, ours, &to_theirs, out).await?;
+        let Options { holdfast, out, .. } = self.options;
+        let (to_ours, to_theirs) = ((Side::Holdfast, &**holdfast), (Side::Etcd, &*self.etcd));
+        let (mut differences, one) = restored::compare(holdfast, theirs, to_ours, out).await?;
+        let (more, other) = restored::compare(holdfast, ours, to_theirs, out).await?;
         println!("  restored for the other server: {one} and {other} revisions compared");
         differences.extend(more);
         Ok(differences)

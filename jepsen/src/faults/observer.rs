@@ -115,8 +115,7 @@ impl Observer {
     }
 
     async fn probe(self, channel: Channel) {
-        let put = PutRequest { key: "probe".into(), ..Default::default() };
-        if let Ok(Ok(_)) = timeout(Duration::from_secs(2), KvClient::new(channel).put(put)).await {
+        if let Ok(Ok(_)) = timeout(Duration::from_secs(2), probe(channel)).await {
             self.seen().served.push(self.now());
         }
     }
@@ -131,6 +130,12 @@ impl Observer {
     fn seen(&self) -> MutexGuard<'_, Seen> {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Puts the key `probe`, which no workload uses. Returns the revision of the write.
+pub(crate) async fn probe(channel: Channel) -> Result<i64, tonic::Status> {
+    let put = PutRequest { key: "probe".into(), ..Default::default() };
+    Ok(KvClient::new(channel).put(put).await?.into_inner().header.unwrap_or_default().revision)
 }
 
 /// The role and the term that a member claims.

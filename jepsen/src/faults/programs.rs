@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::fmt::Display;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -15,7 +14,7 @@ use super::options::{Network, Options, TlsUse};
 use super::stock_clients::Language;
 use super::testbed::volume::FileSystem;
 use super::testbed::{clock, disk, mounts, namespaces};
-use crate::harness::{Process, Side, version};
+use crate::harness::{Process, Side, at, version};
 
 const WORKSPACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
@@ -72,12 +71,7 @@ impl Program {
 
     /// The command that runs `etcdutl`, or Holdfast's equivalent.
     pub(super) fn util(&self) -> Command {
-        if self.side == Side::Etcd {
-            return Command::new(self.path.with_file_name("etcdutl"));
-        }
-        let mut command = Command::new(&self.path);
-        command.arg("util");
-        command
+        self.side.tool(&self.path, "etcdutl")
     }
 }
 
@@ -203,9 +197,4 @@ pub(crate) fn output(command: &mut Command) -> Result<String, String> {
             Err(format!("{line}: {}: {}", output.status, complaint.trim()))
         }
     }
-}
-
-/// Prefixes an error with a path.
-pub(crate) fn at<E: Display>(path: &Path) -> impl Fn(E) -> String {
-    move |cause| format!("{}: {cause}", path.display())
 }

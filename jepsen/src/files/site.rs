@@ -9,9 +9,8 @@ use std::time::{Duration, Instant};
 
 use super::keys::{self, Expected};
 use super::table::{Procedure, Step};
-use crate::faults::programs::at;
 use crate::harness::etcd::gateway::Gateway;
-use crate::harness::{Cluster, Layout, Process, Side, Signal};
+use crate::harness::{Cluster, Layout, Process, Side, Signal, at};
 
 /// The timeout for a member to answer or to exit.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -168,11 +167,7 @@ impl Members {
 
     fn end(&mut self, signal: Signal) -> Result<(), String> {
         self.check_alive()?;
-        self.cluster.signal_all(signal)?;
-        for at in self.cluster.started() {
-            self.cluster.blocking_wait_for_end(at)?;
-        }
-        Ok(())
+        Ok(self.cluster.blocking_stop(signal)?)
     }
 
     /// Repeats a request until the member answers it.

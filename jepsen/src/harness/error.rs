@@ -8,8 +8,13 @@ pub struct Error(pub(super) String);
 impl Error {
     /// An error of an operation on a file, a folder or a program.
     pub(super) fn at(path: &Path, cause: impl fmt::Display) -> Error {
-        Error(format!("{}: {cause}", path.display()))
+        Error(at(path)(cause))
     }
+}
+
+/// Prefixes an error with a path.
+pub fn at<E: fmt::Display>(path: &Path) -> impl Fn(E) -> String {
+    move |cause| format!("{}: {cause}", path.display())
 }
 
 impl fmt::Display for Error {

@@ -72,7 +72,7 @@ impl Layout {
         Scheme::Http.url(self.ports[at].0)
     }
 
-    /// The command line of a member without TLS.
+    /// The arguments of a member without TLS.
     pub fn arguments(&self, at: usize) -> Vec<String> {
         self.arguments_with(Scheme::Http, at)
     }

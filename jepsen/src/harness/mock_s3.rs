@@ -1,4 +1,6 @@
 //! A mock of S3: an HTTP server on the loopback address whose responses the test writes.
+//!
+//! [`accept`], [`head`] and [`header`] know nothing of S3, and serve the mocks of other servers, too.
 
 use std::ffi::OsString;
 use std::io::{self, Read, Write};

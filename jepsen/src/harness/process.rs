@@ -33,12 +33,7 @@ impl Process {
         Ok(Process { child, pid, is_reaped: false })
     }
 
-    /// Starts a member in the directory of its layout. Does not wait until it serves clients.
-    pub fn start(layout: &Layout, at: usize) -> io::Result<Process> {
-        Process::start_as(layout, at, Command::new(&layout.binary).args(layout.arguments(at)))
-    }
-
-    /// Like [`Process::start`], with another command.
+    /// Starts a command as a member: in the directory of its layout, and with its log file.
     pub fn start_as(layout: &Layout, at: usize, command: &mut Command) -> io::Result<Process> {
         Process::spawn(command.current_dir(&layout.dir), &layout.log(at))
     }

@@ -1,6 +1,7 @@
 //! The two sides of a comparison (etcd and Holdfast), and the settings that their clusters share.
 
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use super::{Cluster, Error, Folder};
@@ -17,6 +18,17 @@ impl Side {
             Side::Etcd => "etcd",
             Side::Holdfast => "holdfast",
         }
+    }
+
+    /// This side's `etcdctl` or `etcdutl`. etcd's tools are in the folder of its server. Holdfast's
+    /// are subcommands of its program.
+    pub fn tool(self, server: &Path, name: &str) -> Command {
+        if self == Side::Etcd {
+            return Command::new(server.with_file_name(name));
+        }
+        let mut tool = Command::new(server);
+        tool.arg(if name == "etcdctl" { "ctl" } else { "util" });
+        tool
     }
 
     /// Prefixes an error with the name of this side.

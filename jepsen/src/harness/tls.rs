@@ -26,7 +26,7 @@ use rustls::{
     CipherSuite, ClientConfig, ClientConnection, RootCertStore, ServerConfig, ServerConnection,
 };
 
-use super::Authority;
+use super::{Authority, at};
 
 /// The first bytes of an HTTP/2 client: the preface, and a frame of settings without entries.
 const GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
@@ -48,11 +48,7 @@ pub struct Tls {
 impl Tls {
     /// Reads the certificates of this folder. Makes them first if they are missing.
     pub fn provide(folder: &Path) -> Result<Tls, String> {
-        let there = folder.to_str().ok_or("a folder's name is not text")?;
-        if let Ok(tls) = Tls::read(there) {
-            return Ok(tls);
-        }
-        Tls::make(folder, &Authority::new("holdfast"))
+        Tls::read(folder).or_else(|_| Tls::make(folder, &Authority::new("holdfast")))
     }
 
     /// Writes new certificates of this authority into a folder.
@@ -66,29 +62,27 @@ impl Tls {
         authority: &Authority,
         hosts: &[&str],
     ) -> Result<Tls, String> {
-        let there = folder.to_str().ok_or("a folder's name is not text")?;
-        fs::create_dir_all(folder).map_err(|error| format!("{there}: {error}"))?;
+        fs::create_dir_all(folder).map_err(at(folder))?;
         let (own, key) = authority.make("own", hosts, 1);
         for (name, text) in
             [("ca.crt", &authority.certificate), ("own.crt", &own), ("own.key", &key)]
         {
             let path = folder.join(name);
-            fs::write(&path, text).map_err(|error| format!("{}: {error}", path.display()))?;
+            fs::write(&path, text).map_err(at(&path))?;
         }
-        Tls::read(there)
+        Tls::read(folder)
     }
 
     /// Reads the certificates and the key in a folder.
-    pub fn read(folder: &str) -> Result<Tls, String> {
-        let folder = PathBuf::from(folder);
+    pub fn read(folder: impl Into<PathBuf>) -> Result<Tls, String> {
+        let folder = folder.into();
         let certificate = |name: &str| {
             let path = folder.join(name);
-            CertificateDer::from_pem_file(&path)
-                .map_err(|error| format!("{}: {error}", path.display()))
+            CertificateDer::from_pem_file(&path).map_err(at(&path))
         };
         let (authority, own) = (certificate("ca.crt")?, certificate("own.crt")?);
-        let key = PrivateKeyDer::from_pem_file(folder.join("own.key"))
-            .map_err(|error| format!("{}: {error}", folder.join("own.key").display()))?;
+        let key = folder.join("own.key");
+        let key = PrivateKeyDer::from_pem_file(&key).map_err(at(&key))?;
         let (client, server) = configs(authority, own, key).map_err(|error| error.to_string())?;
         Ok(Tls { folder, client: Arc::new(client), server: Arc::new(server) })
     }

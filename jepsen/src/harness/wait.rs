@@ -10,13 +10,28 @@ use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 
-use super::{Cluster, Error, Tls, member_access};
+use super::{Cluster, Error, Signal, Tls, member_access};
 use crate::proto::etcdserverpb::{KvClient, MaintenanceClient, RangeRequest, StatusRequest};
 
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// The timeout of one read. A read that was sent to a dead leader gets no answer.
 const ATTEMPT: Duration = Duration::from_secs(2);
+
+/// Repeats an attempt until it succeeds, and blocks meanwhile. Returns its last error after `patience`.
+pub fn retry<T, E>(
+    patience: Duration,
+    pause: Duration,
+    mut attempt: impl FnMut() -> Result<T, E>,
+) -> Result<T, E> {
+    let began = Instant::now();
+    loop {
+        match attempt() {
+            Err(_) if began.elapsed() < patience => std::thread::sleep(pause),
+            outcome => return outcome,
+        }
+    }
+}
 
 impl Cluster {
     /// Waits until a member accepts a connection, and returns the connection.
@@ -100,6 +115,12 @@ impl Cluster {
             }
             std::thread::sleep(PAUSE);
         }
+    }
+
+    /// Sends a signal to all members that have a process, and waits until they have ended.
+    pub fn blocking_stop(&mut self, signal: Signal) -> Result<(), Error> {
+        self.signal_all(signal)?;
+        self.started().into_iter().try_for_each(|at| self.blocking_wait_for_end(at).map(drop))
     }
 
     /// Repeats the caller's readiness check of a member, until the check returns a value.

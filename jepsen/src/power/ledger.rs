@@ -12,8 +12,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::task::JoinSet;
 
-use crate::client::Client;
+use crate::client::channel;
 use crate::dice::Dice;
+use crate::proto::etcdserverpb::{CompactionRequest, KvClient, PutRequest};
 use crate::proto::mvccpb::KeyValue;
 
 const WRITERS: u64 = 4;
@@ -49,7 +50,7 @@ impl Ledger {
     async fn write(self, urls: Vec<String>, mut dice: Dice) {
         loop {
             let url = &urls[dice.below(urls.len() as u64) as usize];
-            if let Ok(mut client) = Client::connect(url).await {
+            if let Ok(mut client) = channel(url).await.map(KvClient::new) {
                 while self.put(&mut client, &mut dice).await {}
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -57,14 +58,17 @@ impl Ledger {
     }
 
     /// Returns whether the put was acknowledged.
-    async fn put(&self, client: &mut Client, dice: &mut Dice) -> bool {
+    async fn put(&self, client: &mut KvClient, dice: &mut Dice) -> bool {
         let key = Bytes::from(format!("key-{}", dice.below(KEYS)));
         let words = VALUE_BYTES[dice.below(VALUE_BYTES.len() as u64) as usize] / 8;
         let value = Bytes::from_iter((0..words).flat_map(|_| dice.any().to_le_bytes()));
         self.writes().unanswered.insert((key.clone(), value.clone()));
-        let Ok(revision) = client.put(key.clone(), value.clone()).await else { return false };
+        let put = PutRequest { key: key.clone(), value: value.clone(), ..Default::default() };
+        let Ok(answer) = client.put(put).await else { return false };
+        let revision = answer.into_inner().header.unwrap_or_default().revision;
         self.writes().acknowledge(key, revision, value);
-        !dice.once_in(150) || client.compact(revision).await.is_ok()
+        let compaction = CompactionRequest { revision, physical: false };
+        !dice.once_in(150) || client.compact(compaction).await.is_ok()
     }
 }
 

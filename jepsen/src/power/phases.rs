@@ -14,9 +14,9 @@ use super::rig::{Counts, Rig};
 use super::{Options, Plan};
 use crate::dice::Dice;
 use crate::faults::injector::files::spoil;
-use crate::faults::programs::{at, output};
+use crate::faults::programs::output;
 use crate::faults::testbed::volume::Volume;
-use crate::harness::Signal;
+use crate::harness::{Signal, at};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(super) enum Phase {

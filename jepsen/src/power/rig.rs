@@ -17,10 +17,9 @@ use super::ledger::{Ledger, Writes};
 use super::{Options, Plan};
 use crate::dice::Dice;
 use crate::faults::injector::files::remove;
-use crate::faults::programs::at;
 use crate::faults::testbed::volume::Volume;
 use crate::faults::testbed::{disk, on_own_thread};
-use crate::harness::{Cluster, Layout};
+use crate::harness::{Cluster, Layout, at};
 use crate::proto::etcdserverpb::{HashKvRequest, KvClient, MaintenanceClient, RangeRequest};
 use crate::proto::mvccpb::KeyValue;
 

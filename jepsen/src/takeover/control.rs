@@ -13,7 +13,6 @@ mod phases;
 mod writers;
 
 use std::fs;
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -22,8 +21,8 @@ use clap::Args;
 use super::site::Site;
 use super::terminal::Terminal;
 use super::{Plan, patiently};
-use crate::faults::programs::at;
-use crate::harness::{check_built, default_holdfast};
+use crate::harness::{at, check_built, default_holdfast};
+use crate::runs::{exit_code, print};
 use past::Past;
 use phases::PHASES;
 use writers::{Service, Writers};
@@ -65,9 +64,8 @@ struct Trial<'a> {
 pub fn main(options: &Options) -> ExitCode {
     let outcome = compare(options);
     let (Ok(text) | Err(text)) = &outcome;
-    // Write errors are ignored: the exit code gives the verdict even if nobody reads the output.
-    drop(writeln!(std::io::stdout(), "{text}"));
-    if outcome.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    print(text);
+    exit_code(outcome.is_ok())
 }
 
 fn compare(options: &Options) -> Result<String, String> {

@@ -21,8 +21,7 @@ use serde_json::{Value, json};
 use super::patiently;
 use super::site::{PLACES, Site};
 use super::visitor::Progress;
-use crate::faults::programs::at;
-use crate::harness::{Https, Process, free_port};
+use crate::harness::{Https, Process, at, free_port};
 
 const FLAGS: &str = "--bind-address=127.0.0.1 --advertise-address=127.0.0.1 \
     --endpoint-reconciler-type=none --service-cluster-ip-range=10.96.0.0/24 \

@@ -13,8 +13,7 @@ use holdfast_report::Role;
 use super::Plan;
 use super::terminal::shell;
 use crate::faults::observer::{Endpoints, Observer};
-use crate::faults::programs::at;
-use crate::harness::{Authority, Layout, Process, Scheme, Tls};
+use crate::harness::{Authority, Layout, Process, Scheme, Tls, at};
 
 pub(super) const PLACES: usize = 4;
 

@@ -13,8 +13,7 @@ use std::process::Command;
 
 use super::PATIENCE;
 use crate::faults::observer::Observer;
-use crate::faults::programs::at;
-use crate::harness::Process;
+use crate::harness::{Process, at};
 
 const MANUAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/MIGRATION.md");
 

@@ -9,13 +9,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
 
-use crate::faults::programs::at;
-use crate::harness::{Authority, Tls};
+use crate::harness::{Authority, Tls, at};
 
 /// The names of the client certificates. No user is called `stranger`.
 pub const CLIENTS: [&str; 6] = ["plain", "root", "alice", "bob", "carol", "stranger"];
@@ -52,7 +50,7 @@ impl Certificates {
         let authority = CertificateDer::from_pem_file(self.folder.join("ca.crt"));
         let mut roots = RootCertStore::empty();
         roots.add(authority.map_err(in_file)?).map_err(|error| error.to_string())?;
-        let provider = Arc::new(provider());
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(|error| error.to_string())?
@@ -65,8 +63,4 @@ impl Certificates {
         let config = config.with_client_auth_cert(vec![certificate], key);
         config.map(Arc::new).map_err(|error| error.to_string())
     }
-}
-
-fn provider() -> CryptoProvider {
-    rustls::crypto::aws_lc_rs::default_provider()
 }

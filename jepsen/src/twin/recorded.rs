@@ -11,8 +11,7 @@ use super::certificates::Certificates;
 use super::client::ClusterClient;
 use super::script::Script;
 use super::{prepare, run};
-use crate::faults::programs::at;
-use crate::harness::{Cluster, Folder, Side};
+use crate::harness::{Cluster, Folder, Side, at};
 
 /// The files with recorded answers, in the order of their names.
 pub fn files() -> Result<Vec<PathBuf>, String> {

@@ -6,7 +6,7 @@
 //!
 //! The remaining TTLs of leases are not compared.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use prost_reflect::{DynamicMessage, Value};
@@ -15,40 +15,32 @@ use super::FLAGS;
 use super::client::wire::CallMetadata;
 use super::client::{ClusterClient, schema};
 use super::differences::rules;
+use crate::faults::programs::output;
 use crate::harness::{Cluster, Folder, Side};
 
-/// A server, and the program that restores snapshots for it.
-pub(super) struct Target {
-    pub side: Side,
-    pub server: PathBuf,
-    /// The program and its first arguments, before `snapshot restore`.
-    pub util: Vec<PathBuf>,
-}
-
-/// Restores a server's snapshot for a target. Returns the differences between their answers, and
-/// the number of compared revisions.
+/// Restores a server's snapshot for the other server. Returns the differences between their
+/// answers, and the number of compared revisions.
 ///
 /// # Errors
 /// The snapshot cannot be taken or restored, or a server does not answer.
 pub(super) async fn compare(
     holdfast: &Path,
     source: &mut ClusterClient,
-    target: &Target,
+    (side, server): (Side, &Path),
     out: &Path,
 ) -> Result<(Vec<String>, u64), String> {
     let folder = Folder::within(out, "restored")?;
     let file = folder.path().join("snapshot.db");
     let endpoint = source.first_address().to_string();
     let save = ["ctl", "--endpoints", &endpoint, "snapshot", "save"];
-    run(Command::new(holdfast).args(save).arg(&file))?;
-    let mut restored = Cluster::for_comparison(&target.server, folder, 1)?;
+    output(Command::new(holdfast).args(save).arg(&file))?;
+    let mut restored = Cluster::for_comparison(server, folder, 1)?;
     restored.layout.flags.extend(FLAGS.map(str::to_owned));
-    let (program, arguments) = target.util.split_first().expect("there is a program");
-    let mut restore = Command::new(program);
-    restore.args(arguments).args(["snapshot", "restore", "--bump-revision=0"]).arg(&file);
-    run(restore.args(restored.identity(0)))?;
-    let addresses = super::start(target.side, &mut restored).await?;
-    let name = format!("{} with the snapshot of {}", target.side.name(), source.name);
+    let mut restore = side.tool(server, "etcdutl");
+    restore.args(["snapshot", "restore", "--bump-revision=0"]).arg(&file);
+    output(restore.args(restored.identity(0)))?;
+    let addresses = super::start(side, &mut restored).await?;
+    let name = format!("{} with the snapshot of {}", side.name(), source.name);
     let mut copy = ClusterClient::connect(&name, &addresses, super::Access::default()).await?;
     let (before, after) = (state(source).await, state(&mut copy).await);
     let (revisions, before) = before?;
@@ -133,11 +125,4 @@ async fn told(side: &mut ClusterClient, method: &str, message: &str) -> String {
         schema::print(&answer)
     });
     format!("{method} {message}: {}", text.unwrap_or_else(|refused| refused))
-}
-
-fn run(command: &mut Command) -> Result<(), String> {
-    let program = command.get_program().to_string_lossy().into_owned();
-    let output = command.output().map_err(|error| format!("{program}: {error}"))?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    if output.status.success() { Ok(()) } else { Err(format!("{program}: {}", said.trim())) }
 }

@@ -63,8 +63,7 @@ impl Script {
     /// # Errors
     /// The file cannot be read, or is not a script.
     pub fn load(path: &Path) -> Result<Script, String> {
-        let text = std::fs::read_to_string(path);
-        let text = text.map_err(|cause| format!("{}: {cause}", path.display()))?;
+        let text = std::fs::read_to_string(path).map_err(crate::harness::at(path))?;
         Script::parse(&text).map_err(|what| format!("{}: {what}", path.display()))
     }
 

@@ -15,7 +15,8 @@ use tokio::time::sleep;
 use super::files::remove;
 use super::{Injector, members};
 use crate::faults::kinds::Fault;
-use crate::faults::programs::{at, output};
+use crate::faults::programs::output;
+use crate::harness::at;
 
 /// A program that copies folders file by file.
 #[derive(Clone, Copy)]

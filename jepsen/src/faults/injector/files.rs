@@ -13,7 +13,7 @@ use super::{Injector, members};
 use crate::dice::Dice;
 use crate::faults::kinds::Fault;
 use crate::faults::plan::shuffled;
-use crate::faults::programs::at;
+use crate::harness::at;
 
 impl Injector<'_> {
     /// Damages or removes one file of a member. In half of the cases, it kills the member first.

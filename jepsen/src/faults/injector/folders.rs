@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use super::{Injector, members};
 use crate::faults::kinds::Fault;
-use crate::faults::programs::{at, output};
-use crate::harness::Side;
+use crate::faults::programs::output;
+use crate::harness::{Side, at};
 
 /// A mistake that lasts until the end of its episode.
 pub(super) enum Mistake {

@@ -14,8 +14,9 @@ use tonic::Status;
 use tonic::transport::Channel;
 
 use super::{Injector, members};
-use crate::faults::programs::{at, output};
-use crate::harness::MemberAccess;
+use crate::faults::observer::probe;
+use crate::faults::programs::output;
+use crate::harness::{MemberAccess, at};
 use crate::proto::etcdserverpb::{self as pb, ClusterClient, KvClient, MaintenanceClient};
 
 /// The timeout for a healed cluster to complete a request, including retries.
@@ -36,9 +37,9 @@ impl Injector<'_> {
         let size = self.testbed.plan.members;
         for at in 0..size {
             let serves = async |channel: Channel| {
-                let mut kv = KvClient::new(channel.clone());
-                kv.range(pb::RangeRequest { key: "probe".into(), ..Default::default() }).await?;
-                kv.put(pb::PutRequest { key: "probe".into(), ..Default::default() }).await?;
+                let read = pb::RangeRequest { key: "probe".into(), ..Default::default() };
+                KvClient::new(channel.clone()).range(read).await?;
+                probe(channel.clone()).await?;
                 let list = list(channel).await?;
                 let is_whole = list.len() == size && list.iter().all(|is| !is.is_learner);
                 require(is_whole, "a voter is missing in its list of members")
@@ -78,10 +79,8 @@ impl Injector<'_> {
 
     /// Waits until a member does not acknowledge a write.
     pub(super) async fn wait_for_refusal(&mut self, at: usize) -> Result<(), String> {
-        let request = || pb::PutRequest { key: "probe".into(), ..Default::default() };
-        let mut put = async |channel| KvClient::new(channel).put(request()).await;
         let began = Instant::now();
-        while self.attempt(at, &mut put).await.is_ok() {
+        while self.attempt(at, &mut probe).await.is_ok() {
             if began.elapsed() > PATIENCE {
                 let name = members(&[at]);
                 return Err(format!("{name} still acknowledges writes after {PATIENCE:?}"));

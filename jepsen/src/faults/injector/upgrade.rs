@@ -11,6 +11,7 @@ use tonic::transport::Channel;
 
 use super::operator::require;
 use super::{Injector, members};
+use crate::faults::observer::probe;
 use crate::faults::programs::{Program, output};
 use crate::faults::testbed::Stage;
 use crate::harness::{Cluster, Folder, Signal};
@@ -52,11 +53,7 @@ impl Injector<'_> {
 
     /// Checks that all members have the same hash at one revision. Returns that revision.
     pub(super) async fn compare_hashes(&mut self) -> Result<i64, String> {
-        let put = async |channel| {
-            let request = pb::PutRequest { key: "probe".into(), ..Default::default() };
-            Ok(KvClient::new(channel).put(request).await?.into_inner().header.unwrap_or_default())
-        };
-        let revision = self.insist(0, "does not serve", put).await?.revision;
+        let revision = self.insist(0, "does not serve", probe).await?;
         let mut hashes = Vec::new();
         for at in 0..self.testbed.plan.members {
             let hash = async |channel| {

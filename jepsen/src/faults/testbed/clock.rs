@@ -7,7 +7,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::faults::programs::{at, output};
+use crate::faults::programs::output;
+use crate::harness::at;
 
 /// Compiles the library into a folder, and checks that it is loaded into these programs.
 pub(in crate::faults) fn compile(folder: &Path, programs: &[&Path]) -> Result<PathBuf, String> {

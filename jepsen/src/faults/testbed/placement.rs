@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use super::Testbed;
 use crate::faults::kinds::Placement;
-use crate::faults::programs;
+use crate::harness;
 
 impl Testbed<'_> {
     /// The existing folders of a member. They are all inside the round's folder.
@@ -38,7 +38,7 @@ impl Testbed<'_> {
         if !log.exists() || outer.exists() {
             return Ok(());
         }
-        fs::rename(&log, &outer).and_then(|()| symlink(target, &log)).map_err(programs::at(&log))
+        fs::rename(&log, &outer).and_then(|()| symlink(target, &log)).map_err(harness::at(&log))
     }
 
     /// The value of `--wal-dir`.

@@ -25,6 +25,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{Link, Links, sockets};
 use crate::dice::Dice;
+use crate::harness::retry;
 
 /// How long TCP on Linux waits at least before it sends a lost packet again.
 const RETRANSMISSION: Duration = Duration::from_millis(200);
@@ -92,9 +93,7 @@ impl Proxy {
 /// Binds the port with retries, because the proxy's thread may not have closed the earlier listener yet.
 fn bind(port: u16) -> io::Result<std::net::TcpListener> {
     let attempt = || std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, port));
-    let pause = |_: &io::Error| std::thread::sleep(Duration::from_millis(10));
-    let listener =
-        (0..500).find_map(|_| attempt().inspect_err(pause).ok()).map_or_else(attempt, Ok)?;
+    let listener = retry(Duration::from_secs(6), Duration::from_millis(10), attempt)?;
     listener.set_nonblocking(true)?;
     Ok(listener)
 }

@@ -16,7 +16,8 @@ use super::write_cache::{BYTES, Device};
 use super::{mounts, on_own_thread};
 use crate::dice::Dice;
 use crate::faults::kinds::name;
-use crate::faults::programs::{at, output};
+use crate::faults::programs::output;
+use crate::harness::at;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum FileSystem {

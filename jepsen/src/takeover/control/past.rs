@@ -10,8 +10,7 @@ use tonic::transport::Channel;
 
 use super::Trial;
 use crate::faults::event_loop;
-use crate::faults::programs::at;
-use crate::harness::open_channel;
+use crate::harness::{at, open_channel};
 use crate::proto::etcdserverpb::{self as pb, KvClient, LeaseClient};
 use crate::takeover::patiently;
 use crate::takeover::site::Site;

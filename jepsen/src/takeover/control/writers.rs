@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::faults::event_loop;
-use crate::proto::etcdserverpb::{self as pb, KvClient};
+use crate::faults::observer::probe;
 use crate::takeover::site::Site;
 
 const PERIOD: Duration = Duration::from_millis(20);
@@ -49,18 +49,15 @@ impl Service {
 impl Writers {
     pub(super) fn start(site: &Site) -> Result<Writers, String> {
         let (runtime, clock) = (event_loop()?, site.observer.clone());
-        let connect =
-            |place| runtime.block_on(super::past::connect(site, place)).map(KvClient::new);
+        let connect = |place| runtime.block_on(super::past::connect(site, place));
         let (clients, (stop, mut stopped)) = ([connect(0)?, connect(1)?], oneshot::channel());
         let work = async move {
             let mut puts = JoinSet::new();
             while stopped.try_recv() == Err(oneshot::error::TryRecvError::Empty) {
-                for (place, mut kv) in clients.clone().into_iter().enumerate() {
+                for (place, channel) in clients.clone().into_iter().enumerate() {
                     let (began, clock) = (clock.now(), clock.clone());
                     puts.spawn(async move {
-                        let put =
-                            kv.put(pb::PutRequest { key: "probe".into(), ..Default::default() });
-                        let is_done = matches!(timeout(PATIENCE, put).await, Ok(Ok(_)));
+                        let is_done = matches!(timeout(PATIENCE, probe(channel)).await, Ok(Ok(_)));
                         (place, if is_done { Ok(clock.now()) } else { Err(began) })
                     });
                 }
