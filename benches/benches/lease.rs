@@ -11,19 +11,19 @@ mod rig;
 use std::time::{Duration, Instant};
 
 use holdfast_core::api::query::{Query, Write};
-use holdfast_core::api::request::Put;
 use holdfast_core::id::LeaseId;
 use holdfast_core::limits::Limits;
 use holdfast_core::node::fact::Fact;
 use holdfast_net::call::StreamId;
 
-use rig::{Rig, Times};
+use rig::{Rig, Times, put};
 
 /// The number of requests in one turn.
 const BATCH: i64 = 500;
 
 /// The TTL of the leases in seconds. All leases are renewed once after the last grant.
 const TTL: i64 = 60;
+const VALUE_BYTES: usize = 64;
 
 fn main() {
     let leases = std::env::args().filter_map(|word| word.parse().ok()).next().unwrap_or(100_000);
@@ -34,7 +34,7 @@ fn main() {
             &mut rig,
             ids.clone().map(|id| Query::Write(Write::LeaseGrant { id: LeaseId(id), ttl: TTL })),
         );
-        batch(&mut rig, ids.map(|id| put(format!("/leased/{id}"), LeaseId(id))));
+        batch(&mut rig, ids.map(|id| put(format!("/leased/{id}"), VALUE_BYTES, LeaseId(id))));
     }
     for from in (0..leases).step_by(BATCH as usize) {
         let ids = from + 1..=(from + BATCH).min(leases);
@@ -52,8 +52,9 @@ fn expire(rig: &mut Rig, leases: usize) {
     let (mut puts, mut reported, mut began) = (Times::default(), 0, None);
     let mut under_way: Option<(StreamId, Instant)> = None;
     while reported < leases || left(rig) > 0 {
-        let (call, since) = *under_way
-            .get_or_insert_with(|| (rig.ask(put("/other".into(), LeaseId::NONE)), Instant::now()));
+        let (call, since) = *under_way.get_or_insert_with(|| {
+            (rig.ask(put("/other".into(), VALUE_BYTES, LeaseId::NONE)), Instant::now())
+        });
         rig.turn();
         if let Some(answered) = rig.answers.remove(&call) {
             answered.expect("a put is not refused");
@@ -84,15 +85,4 @@ fn batch(rig: &mut Rig, queries: impl Iterator<Item = Query>) {
     for call in calls {
         rig.wait(call).expect("it is not refused");
     }
-}
-
-fn put(key: String, lease: LeaseId) -> Query {
-    Query::Write(Write::Put(Put {
-        key: key.into(),
-        value: vec![b'v'; 64].into(),
-        lease,
-        prev_kv: false,
-        ignore_value: false,
-        ignore_lease: false,
-    }))
 }

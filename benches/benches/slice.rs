@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use holdfast_core::api::query::{AnswerBody, Query, Write};
-use holdfast_core::api::request::{DeleteRange, KeyRange, Put};
+use holdfast_core::api::request::{DeleteRange, KeyRange};
 use holdfast_core::id::LeaseId;
 use holdfast_core::limits::Limits;
 use holdfast_core::watch::{WatchCreate, WatchRequest, WatchStreamId};
@@ -47,15 +47,9 @@ fn fill(rig: &mut Rig, keys: u64, lease: LeaseId) {
     for from in (0..keys).step_by(BATCH as usize) {
         let mut last = None;
         for key in from..(from + BATCH).min(keys) {
-            last = Some(rig.ask(Query::Write(Write::Put(Put {
-                // The multiplication scatters the keys, so they are not written in their order.
-                key: format!("/bench/{:016x}", key.wrapping_mul(0x9e37_79b9_7f4a_7c15)).into(),
-                value: vec![b'v'; 256].into(),
-                lease,
-                prev_kv: false,
-                ignore_value: false,
-                ignore_lease: false,
-            }))));
+            // The multiplication scatters the keys, so they are not written in their order.
+            let key = format!("/bench/{:016x}", key.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+            last = Some(rig.ask(rig::put(key, 256, lease)));
         }
         rig.wait(last.expect("a batch")).expect("a put is not refused");
         rig.answers.clear();

@@ -105,23 +105,17 @@ fn publishing(criterion: &mut Criterion) {
             });
         }
         group.finish();
-        medians.push(measures.map(|(_, measure)| median(|| measure(&mut rig))));
+        medians.push((name, measures.map(|(_, measure)| median(|| measure(&mut rig)))));
     }
-    let [small, large] = [&medians[0], &medians[1]];
+    for (name, [publish, write, batch]) in &medians {
+        println!(
+            "medians at {name} keys: publish {publish:?}, first write {write:?}, batch {batch:?}"
+        );
+    }
+    let [small, large] = [medians[0].1, medians[1].1];
+    let [publish, write, batch] = [0, 1, 2].map(|nth| large[nth].div_duration_f64(small[nth]));
     println!(
-        "medians at 1k keys: publish {:?}, first write {:?}, batch {:?}",
-        small[0], small[1], small[2]
-    );
-    println!(
-        "medians at 1M keys: publish {:?}, first write {:?}, batch {:?}",
-        large[0], large[1], large[2]
-    );
-    let ratio = |nth: usize| large[nth].as_secs_f64() / small[nth].as_secs_f64();
-    println!(
-        "1M to 1k: publish and snapshot {:.2}, first write {:.2}, whole batch {:.2}",
-        ratio(0),
-        ratio(1),
-        ratio(2)
+        "1M to 1k: publish and snapshot {publish:.2}, first write {write:.2}, whole batch {batch:.2}"
     );
 }
 

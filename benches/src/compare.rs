@@ -32,10 +32,12 @@ mod trials;
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::thread::ScopedJoinHandle;
+use std::time::{Duration, Instant};
 
 use clap::{Parser, ValueEnum};
 use holdfast_jepsen::harness;
+use holdfast_jepsen::harness::at;
 
 use cluster::{Cluster, Side};
 use disk::Disk;
@@ -76,6 +78,31 @@ pub enum What {
     ControlPlane,
     /// What clients notice of slow disks, links and processors. Needs root.
     Sweep,
+}
+
+/// Measures and reports. Returns whether every run has passed.
+type Command = fn(&Options, &Setting) -> Result<bool, String>;
+
+impl What {
+    /// The names for `--rows`, and the function that measures them.
+    fn command(self) -> (Vec<&'static str>, Command) {
+        let rows = ROWS.iter().map(|row| row.id);
+        match self {
+            What::Table => (rows.chain(Fact::ALL.map(Fact::id)).collect(), compare),
+            What::Plot => (plots::ids().collect(), plots::draw),
+            What::Failover => (failover::ids().collect(), failover::run),
+            What::Million => (million::ids().collect(), million::run),
+            What::Overload => (overload::ids().collect(), overload::run),
+            What::Backup => (vec!["backup"], backup::run),
+            What::Idle => (idle::IDS.to_vec(), idle::run),
+            What::Replace => (replace::IDS.to_vec(), replace::run),
+            What::Benchmark => (benchmark::ids().collect(), benchmark::run),
+            What::Soak => (vec!["soak"], soak::run),
+            What::Cliffs => (cliffs::ids().collect(), cliffs::run),
+            What::ControlPlane => (control_plane::IDS.to_vec(), control_plane::run),
+            What::Sweep => (sweep::ids().collect(), sweep::run),
+        }
+    }
 }
 
 /// The settings of a comparison.
@@ -165,6 +192,12 @@ impl Options {
         }
     }
 
+    /// The time of `--seconds`, or else so many seconds.
+    fn time_or(&self, seconds: f64) -> Result<Duration, String> {
+        let time = Duration::try_from_secs_f64(self.seconds.unwrap_or(seconds));
+        time.map_err(|error| format!("--seconds: {error}"))
+    }
+
     fn turns(&self) -> u32 {
         self.turns.unwrap_or(if self.quick { 1 } else { 2 })
     }
@@ -194,21 +227,7 @@ impl Options {
     }
 
     fn check(&self) -> Result<(), String> {
-        let ids: Vec<_> = match self.what {
-            What::Table => ROWS.iter().map(|row| row.id).chain(Fact::ALL.map(Fact::id)).collect(),
-            What::Plot => plots::ids().collect(),
-            What::Failover => failover::ids().collect(),
-            What::Million => million::ids().collect(),
-            What::Overload => overload::ids().collect(),
-            What::Backup => vec!["backup"],
-            What::Idle => idle::IDS.to_vec(),
-            What::Replace => replace::IDS.to_vec(),
-            What::Benchmark => benchmark::ids().collect(),
-            What::Soak => vec!["soak"],
-            What::Cliffs => cliffs::ids().collect(),
-            What::ControlPlane => control_plane::IDS.to_vec(),
-            What::Sweep => sweep::ids().collect(),
-        };
+        let (ids, _) = self.what.command();
         if (self.tls || self.users || self.archive) && self.what != What::Soak {
             return Err("only `compare soak` takes --tls, --users and --archive".to_owned());
         }
@@ -256,7 +275,7 @@ impl Setting {
         options.check()?;
         let data = options.data.clone().unwrap_or_else(|| options.out.join("data"));
         for folder in [&options.out, &data] {
-            fs::create_dir_all(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
+            fs::create_dir_all(folder).map_err(at(folder))?;
         }
         let disk = Disk::of(&data)?;
         let mut sides = Vec::new();
@@ -320,21 +339,8 @@ pub fn run(options: &Options) -> Result<bool, String> {
         let name = &setting.disk.name;
         eprintln!("{name} keeps data in memory: there will be no ratios; give a disk with --data");
     }
-    let good = match options.what {
-        What::Table => compare(options, &setting)?,
-        What::Plot => plots::draw(options, &setting)?,
-        What::Failover => failover::run(options, &setting)?,
-        What::Million => million::run(options, &setting)?,
-        What::Overload => overload::run(options, &setting)?,
-        What::Backup => backup::run(options, &setting)?,
-        What::Idle => idle::run(options, &setting)?,
-        What::Replace => replace::run(options, &setting)?,
-        What::Benchmark => benchmark::run(options, &setting)?,
-        What::Soak => soak::run(options, &setting)?,
-        What::Cliffs => cliffs::run(options, &setting)?,
-        What::ControlPlane => control_plane::run(options, &setting)?,
-        What::Sweep => sweep::run(options, &setting)?,
-    };
+    let (_, measure) = options.what.command();
+    let good = measure(options, &setting)?;
     // The folder stays if other files are in it.
     let _ = fs::remove_dir(&setting.data);
     setting.say(&format!("results are in {}", options.out.display()));
@@ -369,7 +375,11 @@ fn compare(options: &Options, setting: &Setting) -> Result<bool, String> {
 
 fn write(options: &Options, name: &str, text: &str) -> Result<(), String> {
     let path = options.out.join(name);
-    fs::write(&path, text).map_err(|error| format!("{}: {error}", path.display()))
+    fs::write(&path, text).map_err(at(&path))
+}
+
+fn joined<T>(thread: ScopedJoinHandle<'_, Result<T, String>>) -> Result<T, String> {
+    thread.join().unwrap_or_else(|_| Err("a panic".to_owned()))
 }
 
 /// The rows and facts (single numbers) to measure on one prepared database and cluster size.
@@ -434,10 +444,8 @@ impl Plan {
         side: Side,
         binary: &Path,
     ) -> Result<Measure<'a>, String> {
-        let cluster = match setting.tls(self.stage)? {
-            Some(tls) => Cluster::start_secure(side, binary, (&setting.data, self.members), tls)?,
-            None => Cluster::start(side, binary, &setting.data, self.members)?,
-        };
+        let more = (Vec::new(), setting.tls(self.stage)?);
+        let cluster = Cluster::start_with(side, binary, (&setting.data, self.members), more)?;
         Measure::prepare(cluster, self.stage, &setting.scale)
     }
 

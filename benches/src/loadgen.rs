@@ -45,8 +45,7 @@ pub use holdfast_jepsen::harness::Tls;
 pub(crate) use process::Footprint;
 use process::ThreadTimes;
 pub use process::Usage;
-pub(crate) use ready::{Status, status_of, term_of, term_with_tls};
-pub(crate) use ready::{Writer, leader_of, wait_ready};
+pub(crate) use ready::{Status, Writer, status_of, term_of, wait_ready};
 pub use report::Report;
 pub use tally::{Cell, Kind, Tally};
 use values::Pattern;
@@ -191,7 +190,7 @@ pub struct Config {
     #[arg(long = "pid", value_delimiter = ',')]
     pub pids: Vec<u32>,
     /// Speak TLS, with the files ca.crt, own.crt and own.key of this folder.
-    #[arg(long, value_name = "FOLDER", value_parser = Tls::read)]
+    #[arg(long, value_name = "FOLDER", value_parser = |folder: &str| Tls::read(folder))]
     pub tls: Option<Tls>,
     /// The token of a login, which all calls carry.
     #[arg(long)]

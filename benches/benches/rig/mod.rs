@@ -9,10 +9,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_core::api::query::{Answered, Query};
+use holdfast_core::api::query::{Answered, Query, Write};
+use holdfast_core::api::request::Put;
 use holdfast_core::api::response::Member;
 use holdfast_core::api::status::Role;
-use holdfast_core::id::{ClusterId, Incarnation, MemberId};
+use holdfast_core::id::{ClusterId, Incarnation, LeaseId, MemberId};
 use holdfast_core::inspector::CompactionHashes;
 use holdfast_core::limits::Limits;
 use holdfast_core::node::fact::Fact;
@@ -56,6 +57,12 @@ impl Times {
         let (median, most, longest) = (ms(500), ms(990), ms(1000));
         format!("{median:.2} / {most:.2} / {longest:.2} ms ({} times)", self.0.len())
     }
+}
+
+pub(crate) fn put(key: String, value_bytes: usize, lease: LeaseId) -> Query {
+    let (key, value) = (key.into(), vec![b'v'; value_bytes].into());
+    let put = Put { key, value, lease, prev_kv: false, ignore_value: false, ignore_lease: false };
+    Query::Write(Write::Put(put))
 }
 
 pub(crate) fn cpu() -> Duration {

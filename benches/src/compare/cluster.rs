@@ -13,6 +13,8 @@ use holdfast_jepsen::harness::{self, Folder, Signal};
 
 use crate::loadgen::{self, Tls};
 
+pub(crate) const LARGE_QUOTA: &str = "--quota-backend-bytes=68719476736";
+
 pub(crate) struct Cluster {
     side: Side,
     members: harness::Cluster,
@@ -46,8 +48,7 @@ impl Cluster {
         data: &Path,
         count: usize,
     ) -> Result<Cluster, String> {
-        let flags = vec![format!("--quota-backend-bytes={}", 64_u64 << 30)];
-        Cluster::start_with(side, binary, (data, count), (flags, None))
+        Cluster::start_with(side, binary, (data, count), (vec![LARGE_QUOTA.to_owned()], None))
     }
 
     /// Like [`Cluster::start`], with further flags, and over TLS if there are certificates.
@@ -80,19 +81,6 @@ impl Cluster {
         restore(&cluster.members.identity(0))?;
         cluster.restart()?;
         Ok(cluster)
-    }
-
-    /// Like [`Cluster::start`], with mutual TLS for clients and between members.
-    ///
-    /// # Errors
-    /// As [`Cluster::start`].
-    pub(crate) fn start_secure(
-        side: Side,
-        binary: &Path,
-        (data, count): (&Path, usize),
-        tls: Tls,
-    ) -> Result<Cluster, String> {
-        Cluster::start_with(side, binary, (data, count), (Vec::new(), Some(tls)))
     }
 
     /// Chooses folders and addresses. Nothing runs yet.
@@ -196,11 +184,7 @@ impl Cluster {
     /// # Errors
     /// A process that does not end.
     pub(crate) fn stop(&mut self, signal: Signal) -> Result<(), String> {
-        self.members.signal_all(signal)?;
-        for at in self.members.started() {
-            self.members.blocking_wait_for_end(at)?;
-        }
-        Ok(())
+        Ok(self.members.blocking_stop(signal)?)
     }
 
     /// Finds the leader, and moves its address to the front of the endpoints.
@@ -209,9 +193,8 @@ impl Cluster {
     /// A member does not answer, or none leads.
     pub(crate) fn find_leader(&mut self) -> Result<(), String> {
         for at in 0..self.members.size() {
-            let (member, leader) =
-                loadgen::leader_of(self.members.layout.client_address(at), self.tls())?;
-            if member == leader {
+            let status = loadgen::status_of(self.members.layout.client_address(at), self.tls())?;
+            if status.member == status.leader {
                 (self.leader, self.endpoints) = (at, self.members.client_addresses(at));
                 return Ok(());
             }

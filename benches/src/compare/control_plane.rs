@@ -31,8 +31,9 @@ use std::time::{Duration, Instant};
 
 use super::cluster::Side;
 use super::rows::is_named;
-use super::{Options, Setting, write};
+use super::{Options, Setting, joined, write};
 use crate::loadgen::Tls;
+use holdfast_jepsen::harness::{at, retry};
 use incident::INCIDENTS;
 use programs::Programs;
 use record::{Reading, Record, Recorder};
@@ -54,9 +55,7 @@ pub(super) fn run(options: &Options, setting: &Setting) -> Result<bool, String> 
         true => Size::new(options.nodes.unwrap_or(100), options.objects.unwrap_or(1_500)),
         false => Size::new(options.nodes.unwrap_or(1_000), options.objects.unwrap_or(30_000)),
     }?;
-    let seconds = options.seconds.unwrap_or(if options.quick { 120.0 } else { 5_400.0 });
-    let time =
-        Duration::try_from_secs_f64(seconds).map_err(|error| format!("--seconds: {error}"))?;
+    let time = options.time_or(if options.quick { 120.0 } else { 5_400.0 })?;
     let run = Run { options, setting, size, tls: Tls::provide(&setting.certificates)? };
     let snapshot = run.snapshot()?;
     for (side, binary) in &setting.sides {
@@ -68,7 +67,7 @@ pub(super) fn run(options: &Options, setting: &Setting) -> Result<bool, String> 
             write(options, &Record::file_name(*side), &text)?;
         }
     }
-    report::write_all(options, size, seconds)
+    report::write_all(options, size, time.as_secs_f64())
 }
 
 struct Run<'a> {
@@ -151,8 +150,7 @@ impl Run<'_> {
                 std::thread::sleep(Duration::from_millis(100));
             }
             is_over.store(true, Relaxed);
-            let [supervised, ended] = [restarts, incidents]
-                .map(|thread| thread.join().unwrap_or_else(|_| Err("a panic".to_owned())));
+            let [supervised, ended] = [restarts, incidents].map(joined);
             (supervised.and(ended), [rolls, lists].map(|calls| calls.join().unwrap_or_default()))
         });
         sample(&plane);
@@ -229,16 +227,6 @@ fn lock(plane: &Mutex<Plane>) -> MutexGuard<'_, Plane> {
 const STALL: Duration = Duration::from_secs(300);
 
 /// Retries until an attempt succeeds, for at most [`STALL`].
-fn patiently<T>(mut attempt: impl FnMut() -> Result<T, String>) -> Result<T, String> {
-    let begun = Instant::now();
-    loop {
-        match attempt() {
-            Err(_) if begun.elapsed() < STALL => std::thread::sleep(Duration::from_millis(500)),
-            result => return result,
-        }
-    }
-}
-
-fn at(path: &Path) -> impl Fn(std::io::Error) -> String + '_ {
-    move |error| format!("{}: {error}", path.display())
+fn patiently<T>(attempt: impl FnMut() -> Result<T, String>) -> Result<T, String> {
+    retry(STALL, Duration::from_millis(500), attempt)
 }

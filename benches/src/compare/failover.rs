@@ -174,7 +174,7 @@ fn picture(title: &str, rounds: &[(Side, Round)]) -> String {
         svg.words((at, HEIGHT - 28.0), Anchor::Middle, 11.0, &second.to_string());
     }
     for (nth, (side, round)) in rounds.iter().enumerate() {
-        let colour = if *side == Side::Etcd { svg::ETCD } else { svg::HOLDFAST };
+        let colour = svg::colour(*side);
         let count = round.acknowledged.len().max(1) as f64;
         // A step for each put, so that a pause is flat.
         let mut points = Vec::new();

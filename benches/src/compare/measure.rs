@@ -46,11 +46,9 @@ impl<'a> Measure<'a> {
         let before = Usage::of(&self.cluster.pids())?;
         for config in loads {
             let keys = config.keys as f64;
-            let report = self.drive(config)?;
+            let report =
+                self.drive(config)?.without_errors().map_err(|what| format!("load: {what}"))?;
             self.revision = report.tally.revision;
-            if let Some((what, count)) = report.tally.errors.first_key_value() {
-                return Err(format!("load: {count} x {what}"));
-            }
             self.facts.push((Fact::Load, keys / report.seconds));
         }
         std::thread::sleep(Duration::from_secs_f64(self.scale.settle));
@@ -119,11 +117,9 @@ impl<'a> Measure<'a> {
                 Config { revision, physical, ..Config::new(Op::Compact, &[]) }
             }
         };
-        let report = self.drive(config)?;
-        match report.tally.errors.first_key_value() {
-            None if report.tally.misses == 0 => Ok(()),
-            None => Err(format!("{} ranges were not whole", report.tally.misses)),
-            Some((what, count)) => Err(format!("{count} x {what}")),
+        match self.drive(config)?.without_errors()?.tally.misses {
+            0 => Ok(()),
+            misses => Err(format!("{misses} ranges were not whole")),
         }
     }
 
@@ -174,11 +170,8 @@ pub(crate) fn null_throughput(row: &Row, scale: &Scale, tls: Option<Tls>) -> Res
     config.warmup = config.duration / 3.0;
     let null = Null::start(&config)?;
     config.endpoints = vec![null.address()];
-    let report = loadgen::run(&config)?;
-    match report.tally.errors.first_key_value() {
-        None => Ok(report.per_second()),
-        Some((what, count)) => Err(format!("null server: {count} x {what}")),
-    }
+    let report = loadgen::run(&config)?.without_errors();
+    report.map(|report| report.per_second()).map_err(|what| format!("null server: {what}"))
 }
 
 fn sample_of(report: &Report, row: &Row) -> Sample {

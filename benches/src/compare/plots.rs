@@ -153,7 +153,7 @@ fn write_charts(options: &Options, sweep: &Sweep, lines: &[Measured]) -> Result<
     for (nth, (name, y_label)) in sweep.quantities.iter().enumerate() {
         let series = lines.iter().map(|(side, points)| Series {
             name: side.name(),
-            colour: if *side == Side::Etcd { svg::ETCD } else { svg::HOLDFAST },
+            colour: svg::colour(*side),
             points: points.iter().map(|(x, values)| (*x as f64, values[nth])).collect(),
         });
         let (title, x_label) = (sweep.title, sweep.x_label);
@@ -199,10 +199,7 @@ impl Point<'_> {
         config.pids = cluster.pids();
         let report = loadgen::run(&config)?;
         cluster.check_alive()?;
-        match report.tally.errors.first_key_value() {
-            None => Ok(report),
-            Some((what, count)) => Err(format!("{count} x {what}")),
-        }
+        report.without_errors()
     }
 
     fn puts(&self, config: Config, members: usize) -> Result<Report, String> {

@@ -258,6 +258,10 @@ fn paced(config: &mut Config, scale: &Scale) {
     config.duration = scale.stall_seconds;
 }
 
+fn count_all(config: &mut Config, scale: &Scale) {
+    (config.keys, config.span, config.count_only) = (scale.many_keys, scale.many_keys, true);
+}
+
 const ONE: &[usize] = &[1];
 const BOTH: &[usize] = &[1, 3];
 
@@ -329,14 +333,8 @@ pub(crate) const ROWS: [Row; 35] = [
         .beside(Beside::Range),
     row("stall-compaction", "2000 puts/s beside a compaction", Stalls, Put, (8, 8), paced)
         .beside(Beside::Compaction),
-    row("count-4", "count of all of many keys, 4 clients", Many, Range, (4, 1), |config, scale| {
-            (config.keys, config.span) = (scale.many_keys, scale.many_keys);
-            config.count_only = true;
-        }),
-    row("count-1", "count of all of many keys, 1 client", Many, Range, (1, 1), |config, scale| {
-            (config.keys, config.span) = (scale.many_keys, scale.many_keys);
-            config.count_only = true;
-        }),
+    row("count-4", "count of all of many keys, 4 clients", Many, Range, (4, 1), count_all),
+    row("count-1", "count of all of many keys, 1 client", Many, Range, (1, 1), count_all),
     row("many-get-64", "read linearizable of many keys, 64 clients", Many, Range, (8, 8), |config, scale| config.keys = scale.many_keys),
     row("many-put-64", "put 256 B random of many keys, 64 clients", Many, Put, (8, 8), |config, scale| config.keys = scale.many_keys),
     row("tls-put-64", "TLS: put 256 B random, 64 clients = 8x8", Tls, Put, (8, 8), as_is)

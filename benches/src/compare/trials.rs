@@ -10,10 +10,11 @@ pub(super) mod replace;
 pub(super) mod soak;
 pub(super) mod sweep;
 
-use std::path::Path;
+use std::io::{self, Write};
+use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
+use std::time::Duration;
 
-use super::cluster::Side;
 use super::{Options, Setting, write};
 use crate::loadgen::{self, Config, Report};
 
@@ -52,22 +53,15 @@ impl<'a> Table<'a> {
 
 /// Runs a load in which no call may fail.
 fn right(config: &Config) -> Result<Report, String> {
-    let report = loadgen::run(config)?;
-    match report.tally.errors.first_key_value() {
-        Some((what, count)) => Err(format!("{:?}: {count} x {what}", config.op)),
-        None => Ok(report),
-    }
+    loadgen::run(config)?.without_errors().map_err(|what| format!("{:?}: {what}", config.op))
 }
 
-/// A side's `etcdctl` or `etcdutl`. etcd's tools are in the folder of its server. Holdfast's are
-/// subcommands of its program.
-pub(super) fn tool(side: Side, server: &Path, name: &str) -> Command {
-    if side == Side::Etcd {
-        return Command::new(server.with_file_name(name));
-    }
-    let mut tool = Command::new(server);
-    tool.arg(if name == "etcdctl" { "ctl" } else { "util" });
-    tool
+/// The metrics text of a member without TLS.
+fn metrics(member: SocketAddr, patience: Duration) -> io::Result<String> {
+    let mut stream = TcpStream::connect(member)?;
+    stream.set_read_timeout(Some(patience))?;
+    stream.write_all(format!("GET /metrics HTTP/1.0\r\nHost: {member}\r\n\r\n").as_bytes())?;
+    io::read_to_string(stream)
 }
 
 pub(super) fn output_of(command: &mut Command) -> Result<String, String> {

@@ -39,14 +39,6 @@ pub(crate) fn wait_ready(
     }
 }
 
-/// The id of the member at an address, and the id of the leader that it knows.
-///
-/// # Errors
-/// The server cannot be reached, or does not answer.
-pub(crate) fn leader_of(address: SocketAddr, tls: Option<&Tls>) -> Result<(u64, u64), String> {
-    status_of(address, tls).map(|status| (status.member, status.leader))
-}
-
 pub(crate) struct Status {
     pub member: u64,
     pub leader: u64,
@@ -64,10 +56,6 @@ pub(crate) fn status_of(address: SocketAddr, tls: Option<&Tls>) -> Result<Status
 pub(crate) fn term_of(address: SocketAddr, token: Option<&str>) -> Result<u64, String> {
     let status = Caller::connect(address, token)?.call(Call::Status, |_| {})?;
     Ok(pb::number_of(&status, 6))
-}
-
-pub(crate) fn term_with_tls(address: SocketAddr, tls: Option<&Tls>) -> Result<u64, String> {
-    status_of(address, tls).map(|status| status.term)
 }
 
 /// A client that makes one call after the other. It connects again after an error.

@@ -57,6 +57,14 @@ impl Report {
         self.tally.errors.values().sum()
     }
 
+    /// Fails with the first kind of wrong or missing answers, if there is one.
+    pub(crate) fn without_errors(self) -> Result<Report, String> {
+        match self.tally.errors.first_key_value() {
+            Some((what, count)) => Err(format!("{count} x {what}")),
+            None => Ok(self),
+        }
+    }
+
     pub fn per_second(&self) -> f64 {
         self.tally.counted as f64 / self.seconds
     }

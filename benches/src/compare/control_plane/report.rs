@@ -156,8 +156,7 @@ fn series(side: Side, record: &Record, value: fn(&Sample, &Sample) -> f64) -> Se
     // Skip samples that are too close together: the CPU time is too coarse for them.
     let pairs = record.samples.windows(2).filter(|pair| pair[1].seconds - pair[0].seconds > 5.0);
     let points = pairs.map(|pair| (pair[1].seconds / 60.0, value(&pair[0], &pair[1]))).collect();
-    let colour = if side == Side::Etcd { svg::ETCD } else { svg::HOLDFAST };
-    Series { name: side.name(), colour, points }
+    Series { name: side.name(), colour: svg::colour(side), points }
 }
 
 fn last(record: &Record) -> &Sample {

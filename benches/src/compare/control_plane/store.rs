@@ -16,7 +16,7 @@ use super::volume::Volume;
 use super::{Run, at, patiently};
 use crate::compare::cluster::Side;
 use crate::compare::disk;
-use crate::compare::trials::{output_of, tool};
+use crate::compare::trials::output_of;
 use crate::loadgen;
 use crate::loadgen::copier::Copier;
 
@@ -81,7 +81,7 @@ impl Store {
     /// Starts a new cluster, which is empty or has the content of a snapshot.
     pub(super) fn begin(&mut self, snapshot: Option<&Path>) -> Result<(), String> {
         for (at, snapshot) in (0..MEMBERS).filter_map(|at| Some((at, snapshot?))) {
-            let mut restore = tool(self.side, &self.members.layout.binary, "etcdutl");
+            let mut restore = self.side.tool(&self.members.layout.binary, "etcdutl");
             restore.args(["snapshot", "restore"]).arg(snapshot).args(self.members.identity(at));
             output_of(&mut restore)?;
         }
@@ -214,7 +214,7 @@ impl Store {
 
     /// The `etcdctl` command of this side, addressed to one member.
     fn ctl(&self, at: usize) -> Command {
-        let mut command = tool(self.side, &self.members.layout.binary, "etcdctl");
+        let mut command = self.side.tool(&self.members.layout.binary, "etcdctl");
         command.args(self.members.tls().iter().flat_map(|tls| tls.client_flags()));
         command.args(["--endpoints", &self.members.client_url(at), "--command-timeout=30s"]);
         command

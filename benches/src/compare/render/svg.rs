@@ -2,8 +2,11 @@
 
 use std::fmt::Write;
 
-pub(crate) const ETCD: &str = "#8a8f98";
-pub(crate) const HOLDFAST: &str = "#1f6feb";
+use holdfast_jepsen::harness::Side;
+
+pub(crate) fn colour(side: Side) -> &'static str {
+    if side == Side::Etcd { "#8a8f98" } else { "#1f6feb" }
+}
 
 pub(crate) struct Svg {
     width: f64,
@@ -81,7 +84,7 @@ mod tests {
     fn words_are_escaped_and_every_element_is_closed() {
         let mut svg = Svg::new(10.0, 20.0);
         svg.words((1.0, 2.0), Anchor::End, 12.0, "a < \"b\" & c");
-        svg.line(&[(0.0, 0.0), (1.0, 1.5)], HOLDFAST, 1.0);
+        svg.line(&[(0.0, 0.0), (1.0, 1.5)], colour(Side::Holdfast), 1.0);
         let text = svg.finish();
         assert!(text.contains(">a &lt; &quot;b&quot; &amp; c</text>"));
         assert!(text.contains("points=\"0.0,0.0 1.0,1.5\""));

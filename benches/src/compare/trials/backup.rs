@@ -13,9 +13,11 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use super::{Table, output_of, right, tool};
-use crate::compare::cluster::{Cluster, Side};
-use crate::compare::{Options, Setting, disk};
+use holdfast_jepsen::harness::at;
+
+use super::{Table, output_of, right};
+use crate::compare::cluster::{Cluster, LARGE_QUOTA, Side};
+use crate::compare::{Options, Setting, disk, joined};
 use crate::loadgen::{Config, Op, bystander};
 
 const QUIET_TIME: Duration = Duration::from_secs(3);
@@ -54,10 +56,10 @@ impl Trial<'_> {
         right(&Config { batch: 25, inflight: 4, ..self.calls(Op::Load, address) })?;
         let alone = bystander::watch(address, None, QUIET_TIME)?;
         let save = self.save(address)?;
-        fs::remove_file(self.file).map_err(|error| self.of_file(&error))?;
+        fs::remove_file(self.file).map_err(at(self.file))?;
         let (saved, beside) = std::thread::scope(|scope| {
             let beside = scope.spawn(|| bystander::watch(address, None, save));
-            (self.save(address), beside.join().unwrap_or_else(|_| Err("a panic".to_owned())))
+            (self.save(address), joined(beside))
         });
         let beside = saved.and(beside)?;
         if let Some(error) = beside.errors.first().or(beside.lease_error.as_ref()) {
@@ -67,7 +69,7 @@ impl Trial<'_> {
         disk::evict_below(self.data)?;
         let restore = self.restore()?;
         disk::evict_below(self.data)?;
-        let (bytes, copy) = self.copy().map_err(|error| self.of_file(&error))?;
+        let (bytes, copy) = self.copy().map_err(at(self.file))?;
         let [alone, beside] = [alone, beside].map(|seen| seen.quantile(0.99).as_secs_f64() * 1e3);
         let [save, restore, copy] = [save, restore, copy].map(|time| time.as_secs_f64());
         Ok(format!(
@@ -77,7 +79,7 @@ impl Trial<'_> {
     }
 
     fn save(&self, address: SocketAddr) -> Result<Duration, String> {
-        let mut command = tool(self.side, self.binary, "etcdctl");
+        let mut command = self.side.tool(self.binary, "etcdctl");
         timed(
             command.arg(format!("--endpoints={address}")).args(["snapshot", "save"]).arg(self.file),
         )
@@ -87,11 +89,11 @@ impl Trial<'_> {
     fn restore(&self) -> Result<Duration, String> {
         let time = std::cell::Cell::new(Duration::ZERO);
         let restore = |identity: &[String]| {
-            let mut command = tool(self.side, self.binary, "etcdutl");
+            let mut command = self.side.tool(self.binary, "etcdutl");
             command.args(["snapshot", "restore"]).arg(self.file).args(identity);
             timed(&mut command).map(|took| time.set(took))
         };
-        let flags = vec![format!("--quota-backend-bytes={}", 64_u64 << 30)];
+        let flags = vec![LARGE_QUOTA.to_owned()];
         let cluster = Cluster::restored(self.side, self.binary, (self.data, flags), &restore)?;
         let reads = self.calls(Op::Range, cluster.endpoints()[0]);
         right(&Config { calls: Some(1_000), ..reads })?;
@@ -108,10 +110,6 @@ impl Trial<'_> {
 
     fn calls(&self, op: Op, address: SocketAddr) -> Config {
         Config { keys: self.objects, val_size: self.value_bytes, ..Config::new(op, &[address]) }
-    }
-
-    fn of_file(&self, error: &std::io::Error) -> String {
-        format!("{}: {error}", self.file.display())
     }
 }
 

@@ -11,7 +11,7 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::Table;
+use super::{Table, right};
 use crate::compare::cluster::{Cluster, Side};
 use crate::compare::rows::is_named;
 use crate::compare::{Options, Setting, disk};
@@ -48,9 +48,7 @@ pub(crate) fn run(options: &Options, setting: &Setting) -> Result<bool, String> 
                 (options.clusters.unwrap_or(shortened(100)), 600, Some(tls))
             }
         };
-        let time =
-            Duration::try_from_secs_f64(options.seconds.unwrap_or(shortened(seconds).into()));
-        let time = time.map_err(|error| format!("--seconds: {error}"))?;
+        let time = options.time_or(shortened(seconds).into())?;
         for (side, binary) in &setting.sides {
             let cells =
                 Trial { side: *side, binary, clusters, tls: tls.clone(), time }.run(setting);
@@ -79,10 +77,7 @@ impl Trial<'_> {
         let cluster = Cluster::start_with(self.side, self.binary, (data, MEMBERS), flags)?;
         let load = Config::new(Op::Load, &cluster.endpoints()[..1]);
         let load = Config { keys: KEYS, conns: 1, tls: self.tls.clone(), ..load };
-        match loadgen::run(&load)?.tally.errors.first_key_value() {
-            Some((what, count)) => Err(format!("loading: {count} x {what}")),
-            None => Ok(cluster),
-        }
+        right(&load).map(|_| cluster)
     }
 
     fn measure(&self, mut clusters: Vec<Cluster>) -> Result<String, String> {
@@ -110,8 +105,6 @@ impl Trial<'_> {
 
 /// The sum of the clusters' terms, which each election raises.
 fn terms(clusters: &[Cluster]) -> Result<u64, String> {
-    clusters
-        .iter()
-        .map(|cluster| loadgen::term_with_tls(cluster.endpoints()[0], cluster.tls()))
-        .sum()
+    let status = |cluster: &Cluster| loadgen::status_of(cluster.endpoints()[0], cluster.tls());
+    clusters.iter().map(|cluster| Ok(status(cluster)?.term)).sum()
 }

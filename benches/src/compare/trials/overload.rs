@@ -11,15 +11,14 @@ mod floods;
 use std::io::Write;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::ScopedJoinHandle;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::Table;
-use crate::compare::cluster::{Cluster, Side};
+use crate::compare::cluster::{Cluster, LARGE_QUOTA, Side};
 use crate::compare::rows::is_named;
-use crate::compare::{Options, Setting};
+use crate::compare::{Options, Setting, joined};
 use crate::loadgen::bystander::{self, Experience};
 use crate::loadgen::{self, Usage, nuisance};
 use floods::{Flood, Flooding};
@@ -73,9 +72,7 @@ pub(crate) fn ids() -> impl Iterator<Item = &'static str> {
 pub(crate) fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
     let group = options.control_group.as_deref();
     let usual = if group.is_some() { 600.0 } else { 30.0 };
-    let seconds = options.seconds.unwrap_or(if options.quick { usual / 6.0 } else { usual });
-    let time =
-        Duration::try_from_secs_f64(seconds).map_err(|error| format!("--seconds: {error}"))?;
+    let time = options.time_or(if options.quick { usual / 6.0 } else { usual })?;
     let is_short = options.quick || group.is_some();
     let targets = if is_short { &["leader"][..] } else { &["leader", "follower"] };
     let named = FLOODS.iter().filter(|(_, id, _)| is_named(id, &options.rows));
@@ -105,7 +102,7 @@ pub(crate) fn run(options: &Options, setting: &Setting) -> Result<bool, String> 
 impl Trial<'_> {
     fn run(&self, setting: &Setting) -> Result<Results, String> {
         let (side, binary) = self.side;
-        let mut flags = vec![format!("--quota-backend-bytes={}", 64_u64 << 30)];
+        let mut flags = vec![LARGE_QUOTA.to_owned()];
         if side == Side::Holdfast {
             flags.push(format!("--memory-bytes={BUDGET_BYTES}"));
         }
@@ -152,10 +149,6 @@ impl Trial<'_> {
         let elections = loadgen::term_of(address, token)? - term;
         Ok(Results { alone, beside, elections, resident, flood })
     }
-}
-
-fn joined<T>(thread: ScopedJoinHandle<'_, Result<T, String>>) -> Result<T, String> {
-    thread.join().unwrap_or_else(|_| Err("a panic".to_owned()))
 }
 
 impl Results {

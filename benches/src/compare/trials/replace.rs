@@ -10,8 +10,7 @@
 //!
 //! Worked example: `compare replace --rows large --no-etcd --objects 2000000`.
 
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,10 +18,10 @@ use std::time::{Duration, Instant};
 
 use holdfast_jepsen::harness::Scheme;
 
-use super::{Table, output_of, relay};
-use crate::compare::cluster::{Cluster, Side};
+use super::{Table, metrics, output_of, relay, right};
+use crate::compare::cluster::{Cluster, LARGE_QUOTA, Side};
 use crate::compare::rows::{as_pods, is_named};
-use crate::compare::{Options, Setting, disk};
+use crate::compare::{Options, Setting, disk, joined};
 use crate::loadgen::{self, Config, Kind, Op, Tally, Usage};
 
 pub(crate) const IDS: [&str; 2] = ["million", "large"];
@@ -71,15 +70,12 @@ pub(crate) fn run(options: &Options, setting: &Setting) -> Result<bool, String> 
 }
 
 fn load(side: Side, binary: &Path, data: &Path, pods: &Config) -> Result<Cluster, String> {
-    let mut flags = vec![format!("--quota-backend-bytes={}", 64_u64 << 30)];
+    let mut flags = vec![LARGE_QUOTA.to_owned()];
     flags.extend((side == Side::Holdfast).then(|| format!("--memory-bytes={}", 4_u64 << 30)));
     let cluster = Cluster::start_with(side, binary, (data, 3), (flags, None))?;
     let endpoints = cluster.endpoints().to_vec();
-    let load = Config { op: Op::Load, endpoints, conns: 3, inflight: 3, ..pods.clone() };
-    match loadgen::run(&load)?.tally.errors.first_key_value() {
-        Some((what, count)) => Err(format!("loading: {count} x {what}")),
-        None => Ok(cluster),
-    }
+    right(&Config { op: Op::Load, endpoints, conns: 3, inflight: 3, ..pods.clone() })?;
+    Ok(cluster)
 }
 
 impl Trial<'_> {
@@ -93,7 +89,7 @@ impl Trial<'_> {
             let updated = scope.spawn(|| update(updates, &is_over));
             let replaced = self.replace(delay);
             is_over.store(true, Ordering::Relaxed);
-            (replaced, updated.join().unwrap_or_else(|_| Err("a panic".to_owned())))
+            (replaced, joined(updated))
         });
         let (cells, tally) = (replaced?, updated?);
         let puts = tally.latencies.get(&Kind::Put).ok_or("no update was answered")?;
@@ -107,13 +103,13 @@ impl Trial<'_> {
     /// Replaces a follower. Returns the table cells that describe the new member.
     fn replace(&mut self, delay: Duration) -> Result<String, String> {
         let [leader, lost] = [0, 1].map(|nth| self.cluster.endpoints()[nth]);
-        let (old, _) = loadgen::leader_of(lost, None)?;
+        let old = loadgen::status_of(lost, None)?.member;
         let (at, members) = self.cluster.first_follower();
         let (name, folder) = (members.layout.name(at), members.layout.data_dir(at));
         members.kill(at)?;
         // Only rename the folder: deleting gigabytes would load the disk that all members share.
-        std::fs::rename(&folder, folder.with_extension(format!("{old:x}")))
-            .map_err(|error| format!("{}: {error}", folder.display()))?;
+        let aside = folder.with_extension(format!("{old:x}"));
+        std::fs::rename(&folder, aside).map_err(holdfast_jepsen::harness::at(&folder))?;
         let port = members.layout.ports[at].1;
         let port = if delay.is_zero() { Ok(port) } else { relay::start(port, delay) };
         let url = Scheme::Http.url(port.map_err(|error| format!("the relay: {error}"))?);
@@ -176,10 +172,7 @@ fn update(pods: Config, is_over: &AtomicBool) -> Result<Tally, String> {
 }
 
 fn received_snapshots(member: SocketAddr) -> std::io::Result<f64> {
-    let (mut stream, mut page) = (TcpStream::connect(member)?, String::new());
-    stream.set_read_timeout(Some(Duration::from_secs(30)))?;
-    stream.write_all(format!("GET /metrics HTTP/1.0\r\nHost: {member}\r\n\r\n").as_bytes())?;
-    stream.read_to_string(&mut page)?;
+    let page = metrics(member, Duration::from_secs(30))?;
     let series =
         page.lines().filter(|line| line.starts_with("etcd_network_snapshot_receive_success"));
     Ok(series.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum())

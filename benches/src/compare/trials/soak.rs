@@ -11,16 +11,15 @@
 //!
 //! Worked example: `compare soak --tls --users --archive` takes 80 minutes, and draws `soak-memory.svg`.
 
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::{Table, right};
+use super::{Table, metrics, right};
 use crate::compare::cluster::{Cluster, Side};
 use crate::compare::render::chart::{Chart, Series};
 use crate::compare::render::svg;
-use crate::compare::{Options, Setting, disk, write};
+use crate::compare::{Options, Setting, disk, joined, write};
 use crate::loadgen::{Config, Footprint, Op, Tls, Usage, nuisance};
 
 const PODS: u64 = 10_000;
@@ -63,9 +62,8 @@ struct Soak {
 
 /// Measures both sides, and prints a table. Returns whether Holdfast passes (see the law at the top).
 pub(crate) fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
-    let seconds = options.seconds.unwrap_or(if options.quick { 120.0 } else { 4800.0 });
-    let time =
-        Duration::try_from_secs_f64(seconds).map_err(|error| format!("--seconds: {error}"))?;
+    let time = options.time_or(if options.quick { 120.0 } else { 4800.0 })?;
+    let seconds = time.as_secs_f64();
     for (quantity, needed) in CHECKS.into_iter().filter(|(_, needed)| seconds < *needed) {
         println!("skipped: the check for growth of {quantity} needs --seconds {needed}");
     }
@@ -78,10 +76,7 @@ pub(crate) fn run(options: &Options, setting: &Setting) -> Result<bool, String> 
     let runs: Vec<_> = std::thread::scope(|scope| {
         let threads: Vec<_> =
             soaks.into_iter().map(|soak| scope.spawn(move || soak.run(time))).collect();
-        threads
-            .into_iter()
-            .map(|run| run.join().unwrap_or_else(|_| Err("a panic".into())))
-            .collect()
+        threads.into_iter().map(joined).collect()
     });
     // Only Holdfast has an archive, and it may have none.
     let _ = std::fs::remove_dir_all(setting.data.join("archive"));
@@ -97,9 +92,8 @@ pub(crate) fn run(options: &Options, setting: &Setting) -> Result<bool, String> 
         table.push(&[side.name(), "second"], Ok(cells(second)));
         table.push_judged(&[side.name(), "last"], Ok(cells(last)), is_right);
         etcd_memory = means(last)[0];
-        let colour = if *side == Side::Etcd { svg::ETCD } else { svg::HOLDFAST };
         let points = samples.iter().map(|sample| (sample.minute, sample.values[0])).collect();
-        series.push(Series { name: side.name(), colour, points });
+        series.push(Series { name: side.name(), colour: svg::colour(*side), points });
     }
     let title = "Memory of the leader: 10,000 pods, 300 calls a second";
     let chart = Chart { title, x_label: "minutes", y_label: "resident MiB", series };
@@ -215,10 +209,7 @@ impl Soak {
 
 /// Scrapes a member's metrics, and returns the resident bytes that they report as "other".
 fn other_memory(address: SocketAddr) -> Option<f64> {
-    let (mut stream, mut page) = (TcpStream::connect(address).ok()?, String::new());
-    stream.set_read_timeout(Some(Duration::from_secs(10))).ok()?;
-    write!(stream, "GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n").ok()?;
-    stream.read_to_string(&mut page).ok()?;
+    let page = metrics(address, Duration::from_secs(10)).ok()?;
     let other =
         |line: &str| line.strip_prefix("holdfast_memory_used_bytes{use=\"other\"} ")?.parse().ok();
     page.lines().find_map(other)

@@ -6,6 +6,7 @@
 //! Worked example: `compare sweep --rows flush-all,delay --seconds 20`.
 
 use std::path::Path;
+use std::thread::ScopedJoinHandle;
 use std::time::Duration;
 
 use holdfast_jepsen::sweep::{Counts, Point, Quantity, Victims};
@@ -129,16 +130,9 @@ impl Sweep {
                 };
                 (*side, Vec::from_iter(self.amounts.iter().map(begin)))
             });
-            let ended = Vec::from_iter(begun).into_iter().map(|(side, points)| {
-                (
-                    side,
-                    points
-                        .into_iter()
-                        .map(|point| point.join().expect("no point panics"))
-                        .collect(),
-                )
-            });
-            ended.collect()
+            let end = |point: ScopedJoinHandle<'_, _>| point.join().expect("no point panics");
+            let all = Vec::from_iter(begun).into_iter();
+            all.map(|(side, points)| (side, points.into_iter().map(end).collect())).collect()
         })
     }
 
@@ -161,9 +155,7 @@ impl Sweep {
             let points = Vec::from_iter(
                 measured.map(|(nth, it)| (x(nth), y(it.failed as f64 / it.puts as f64))),
             );
-            let (colour, width) =
-                if *side == Side::Etcd { (svg::ETCD, 4.0) } else { (svg::HOLDFAST, 2.0) };
-            svg.line(&points, colour, width);
+            svg.line(&points, svg::colour(*side), if *side == Side::Etcd { 4.0 } else { 2.0 });
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use crate::compare::trials::right;
 use crate::loadgen::nuisance::{self, Calls, Target};
 use crate::loadgen::{self, Config, Op};
 
@@ -43,11 +44,7 @@ impl Flooding<'_> {
             Flood::LongLists | Flood::Deletes => (60_000, 10_000, 8),
             _ => return Ok(()),
         };
-        let load = Config { keys, val_size, batch, inflight: 4, ..self.load(Op::Load) };
-        match loadgen::run(&load)?.tally.errors.first_key_value() {
-            Some((what, count)) => Err(format!("load: {count} x {what}")),
-            None => Ok(()),
-        }
+        right(&Config { keys, val_size, batch, inflight: 4, ..self.load(Op::Load) }).map(drop)
     }
 
     pub(super) fn run(&self) -> Result<String, String> {
