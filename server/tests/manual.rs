@@ -20,7 +20,7 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use holdfast_jepsen::harness::Folder;
+use holdfast_jepsen::harness::{Folder, gunzip};
 
 /// Commands and their expected output.
 struct Step {
@@ -252,11 +252,9 @@ fn write_etcd(folder: &Path) {
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../storage/etcdfile/tests/fixtures/member-3.7");
     let files = [("db.gz", "snap/db"), ("wal.gz", "wal/0000000000000000-0000000000000000.wal")];
     for (packed, name) in files {
-        let packed = std::fs::File::open(fixtures.join(packed)).expect("the fixture is there");
         let path = folder.join("etcd/member").join(name);
         std::fs::create_dir_all(path.parent().expect("it has one")).expect("is made");
-        let mut file = std::fs::File::create(path).expect("is made");
-        std::io::copy(&mut flate2::read::GzDecoder::new(packed), &mut file).expect("is unpacked");
+        std::fs::write(path, gunzip(&fixtures.join(packed))).expect("is written");
     }
 }
 

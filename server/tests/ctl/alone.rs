@@ -97,30 +97,25 @@ fn environment_variables_may_hold_any_bytes() {
 #[test]
 fn a_watch_that_is_refused_ends_with_its_reason() {
     let cluster = Cluster::start("refused", 1);
-    let run = |args: &[&str]| cluster.ctl(args, "");
-    for args in [["put", "a", "1"], ["put", "a", "2"], ["put", "a", "3"]] {
-        run(&args);
+    for line in ["put a 1", "put a 2", "put a 3", "compaction 3"] {
+        cluster.run(line);
     }
-    run(&["compaction", "3"]);
     for line in ["user add root:r", "user add bob:b", "auth enable"] {
-        assert_eq!(run(&line.split(' ').collect::<Vec<_>>()).code, 0, "{line}");
+        assert_eq!(cluster.run(line).code, 0, "{line}");
     }
     let denied = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
     let nameless = "rpc error: code = InvalidArgument desc = etcdserver: user name is empty";
-    let cases: [(&[&str], &str); 4] = [
-        (&["--user=root:r", "watch", "b", "a"], "mvcc: watcher range is empty"),
-        (&["--user=bob:b", "watch", "a"], denied),
-        (&["watch", "a"], nameless),
-        (
-            &["--user=root:r", "watch", "a", "--rev=1"],
-            "etcdserver: mvcc: required revision has been compacted",
-        ),
-    ];
-    for (args, reason) in cases {
-        let ended = run(args);
+    let compacted = "etcdserver: mvcc: required revision has been compacted";
+    for (line, reason) in [
+        ("--user=root:r watch b a", "mvcc: watcher range is empty"),
+        ("--user=bob:b watch a", denied),
+        ("watch a", nameless),
+        ("--user=root:r watch a --rev=1", compacted),
+    ] {
+        let ended = cluster.run(line);
         let said =
             format!("watch was canceled ({reason})\nError: watch is canceled by the server\n");
-        assert_eq!((ended.code, ended.err), (5, said), "{args:?}");
+        assert_eq!((ended.code, ended.err), (5, said), "{line}");
     }
     // A refused watch does not end the others in the same process.
     let mut watch = cluster.start_ctl(0, &["--user=root:r", "watch", "-i"]);

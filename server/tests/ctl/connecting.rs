@@ -1,29 +1,24 @@
 //! Tests of how `holdfast ctl` connects to an endpoint. etcdctl 3.7.1 does the same in each case.
 
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::thread;
 use std::time::Duration;
 
+use holdfast_jepsen::harness::mock_s3;
+
 use crate::world::{Cluster, ctl, ctl_with_proxy};
 
 /// Forwards each connection for which `admit` returns true to a member. Returns its own address.
-fn relay(
-    member: SocketAddr,
-    admit: impl Fn(&mut TcpStream) -> io::Result<bool> + Send + 'static,
-) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
-    let address = listener.local_addr().expect("it is bound").to_string();
-    thread::spawn(move || {
-        for mut client in listener.incoming().map_while(Result::ok) {
-            if admit(&mut client).unwrap_or(false) {
-                let member = TcpStream::connect(member).expect("it listens");
-                pipe(&client, &member);
-                pipe(&member, &client);
-            }
+fn relay(member: SocketAddr, admit: fn(&mut TcpStream) -> io::Result<bool>) -> String {
+    mock_s3::accept(move |mut client| {
+        if admit(&mut client)? {
+            let member = TcpStream::connect(member).expect("it listens");
+            pipe(&client, &member);
+            pipe(&member, &client);
         }
-    });
-    address
+        Ok(())
+    })
 }
 
 fn pipe(from: &TcpStream, to: &TcpStream) {
@@ -51,11 +46,7 @@ fn a_timeout_of_zero_does_not_abort_connecting() {
 
 /// Plays an HTTP proxy that knows the host `member.test`, and the user `ann` with `p@ss`.
 fn tunnel(client: &mut TcpStream) -> io::Result<bool> {
-    let (mut head, mut byte) = (String::new(), [0]);
-    while !head.ends_with("\r\n\r\n") {
-        client.read_exact(&mut byte)?;
-        head.push(char::from(byte[0]));
-    }
+    let head = mock_s3::head(client)?;
     let is_admitted = head.starts_with("CONNECT member.test:2379 HTTP/1.1\r\n")
         && head.contains("\r\nProxy-Authorization: Basic YW5uOnBAc3M=\r\n");
     write!(client, "HTTP/1.1 {} Done\r\n\r\n", if is_admitted { 200 } else { 407 })?;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use holdfast_jepsen::harness::mock_s3;
 use holdfast_net::call::Method;
 
 use crate::deaf::Deaf;
@@ -153,34 +154,26 @@ fn an_endpoint_that_never_answers_holds_up_nothing() {
 /// A server that speaks HTTP/2 until a request is complete, and then closes the connection. Counts
 /// the requests.
 fn hangs_up() -> (String, Arc<AtomicUsize>) {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
-    let address = listener.local_addr().expect("it is bound").to_string();
     let requests = Arc::new(AtomicUsize::new(0));
     let count = requests.clone();
-    std::thread::spawn(move || {
-        for stream in listener.incoming().flatten() {
-            let count = count.clone();
-            std::thread::spawn(move || read_request(stream, &count));
-        }
-    });
-    (address, requests)
+    (mock_s3::accept(move |stream| read_request(stream, &count)), requests)
 }
 
-fn read_request(mut stream: TcpStream, count: &AtomicUsize) -> Option<()> {
+fn read_request(mut stream: TcpStream, count: &AtomicUsize) -> std::io::Result<()> {
     const PREFACE_BYTES: usize = 24;
     const EMPTY_SETTINGS: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
-    stream.read_exact(&mut [0; PREFACE_BYTES]).ok()?;
-    stream.write_all(&EMPTY_SETTINGS).ok()?;
+    stream.read_exact(&mut [0; PREFACE_BYTES])?;
+    stream.write_all(&EMPTY_SETTINGS)?;
     loop {
         let mut head = [0; 9];
-        stream.read_exact(&mut head).ok()?;
+        stream.read_exact(&mut head)?;
         let length = u32::from_be_bytes([0, head[0], head[1], head[2]]);
-        stream.read_exact(&mut vec![0; length as usize]).ok()?;
+        stream.read_exact(&mut vec![0; length as usize])?;
         let (is_data, is_last) = (head[3] == 0, head[4] & 1 == 1);
         if is_data && is_last {
             // Counted before the client can see the end of the connection.
             count.fetch_add(1, Ordering::SeqCst);
-            return Some(());
+            return Ok(());
         }
     }
 }

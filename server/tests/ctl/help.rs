@@ -1,15 +1,8 @@
 //! Tests of `holdfast help`, and of the answer to a mistyped command.
 
 use std::collections::BTreeMap;
-use std::process::Command;
 
-/// The exit code, the standard output and the standard error.
-fn run(words: &str) -> (Option<i32>, String, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_holdfast"));
-    let ended = command.args(words.split(' ')).output().expect("the binary runs");
-    let text = |bytes| String::from_utf8(bytes).expect("it prints text");
-    (ended.status.code(), text(ended.stdout), text(ended.stderr))
-}
+use crate::world::holdfast;
 
 #[test]
 fn help_shows_the_usage_of_its_topic() {
@@ -24,9 +17,9 @@ fn help_shows_the_usage_of_its_topic() {
         "gateway",
         "grpc-proxy start",
     ] {
-        let page = run(format!("help {topic}").trim());
-        assert!(page.0 == Some(0) && page.1.contains("Usage:"), "{topic}: {page:?}");
-        assert_eq!(page, run(format!("{topic} --help").trim()), "{topic}");
+        let page = holdfast(format!("help {topic}").trim());
+        assert!(page.code == 0 && page.text().contains("Usage:"), "{topic}: {page:?}");
+        assert_eq!(page, holdfast(format!("{topic} --help").trim()), "{topic}");
     }
 }
 
@@ -40,9 +33,9 @@ fn a_mistyped_command_gets_advice_in_plain_text() {
         ("help gatway", "Did you mean 'holdfast help gateway'?"),
         ("start", "Run 'holdfast help' for usage."),
     ] {
-        let (code, out, err) = run(words);
-        assert!(err.starts_with("Error: "), "{err}");
-        assert_eq!((code, out.as_str(), err.lines().last()), (Some(1), "", Some(advice)));
+        let ended = holdfast(words);
+        assert!(ended.err.starts_with("Error: "), "{ended:?}");
+        assert_eq!((ended.code, ended.text(), ended.err.lines().last()), (1, "", Some(advice)));
     }
 }
 
@@ -55,7 +48,8 @@ fn the_groups_of_flags_are_the_sections_of_the_manual() {
         documented.extend(flags.map(|flag| (flag, section.lines().next().unwrap_or_default())));
     }
     assert!(documented.len() > 100, "{documented:?}");
-    let (_, page, _) = run("--help");
+    let help = holdfast("--help");
+    let page = help.text();
     for (flag, title) in documented {
         let groups = page.split("\n\n").filter(|group| group.contains(&format!("\n  --{flag} '")));
         let titles: Vec<_> = groups.filter_map(|group| group.split(':').next()).collect();

@@ -13,7 +13,7 @@ fn get_decodes_objects_and_shows_secrets_only_on_request() {
     for (key, value) in [("/pod", POD), ("/secret", SECRET), ("other", b"\xff{")] {
         assert_eq!(ctl(&["--endpoints", &cluster.endpoints_from(0), "put", key], value).code, 0);
     }
-    let run = |line: &str| cluster.ctl(&line.split(' ').collect::<Vec<_>>(), "");
+    let run = |line: &str| cluster.run(line);
     assert_eq!(run("get /pod --print-value-only").out, [POD, b"\n"].concat());
     assert_eq!(run("get /pod --decode").text(), format!("/pod\n{POD_YAML}"));
     assert_eq!(run("get other --decode").out, b"other\n\xff{\n");

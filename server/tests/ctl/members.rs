@@ -2,26 +2,22 @@
 
 use holdfast_jepsen::harness::{Process, free_port};
 
-use crate::world::{Cluster, Ended};
+use crate::world::Cluster;
 
 fn start(name: &str) -> Cluster {
     Cluster::start_with(name, 1, &["--strict-reconfig-check=false".to_owned()])
 }
 
-fn run(cluster: &Cluster, words: &str) -> Ended {
-    cluster.ctl(&words.split(' ').collect::<Vec<_>>(), "")
-}
-
 /// Runs a command, and checks its exit code and a part of its output.
 #[track_caller]
 fn check(cluster: &Cluster, words: &str, code: i32, part: &str) {
-    let ended = run(cluster, words);
+    let ended = cluster.run(words);
     let said = format!("{}{}", ended.text(), ended.err);
     assert!(ended.code == code && said.contains(part), "{words}: {ended:?}");
 }
 
 fn id_of(cluster: &Cluster, name: &str) -> u64 {
-    let list = run(cluster, "member list");
+    let list = cluster.run("member list");
     let line = list.text().lines().find(|line| line.split(", ").nth(2) == Some(name));
     let id = line.and_then(|line| u64::from_str_radix(line.split(',').next()?, 16).ok());
     id.unwrap_or_else(|| panic!("{name}: {list:?}"))
@@ -42,7 +38,7 @@ fn join(cluster: &Cluster, name: &str) -> u64 {
     let data = cluster.members.layout.data_dir(0).with_extension(name);
     let mut command = cluster.members.command(0);
     command.args(flags.split(' ')).arg("--data-dir").arg(&data);
-    let list = run(cluster, "member list");
+    let list = cluster.run("member list");
     let started = format!("started, {name}, {peer}, {client}");
     let expected = list.text().replace(&format!("unstarted, , {peer}, "), &started);
     let _learner = Process::spawn(&mut command, &cluster.members.layout.log(1)).expect("it runs");
@@ -60,8 +56,8 @@ fn each_member_command_accepts_a_name_and_each_form_of_an_id() {
         check(&cluster, &format!("move-leader {word}"), 0, &format!("to {hex}"));
         check(&cluster, &format!("member promote {word}"), 1, "can only promote a learner");
         check(&cluster, &format!("member replace {word}"), 1, "member m1 is running");
-        let step = run(&cluster, &format!("takeover back --member={word}"));
-        assert_eq!(step, run(&cluster, "takeover back --member=m1"));
+        let step = cluster.run(&format!("takeover back --member={word}"));
+        assert_eq!(step, cluster.run("takeover back --member=m1"));
     }
     check(&cluster, "takeover back --member=m9", 1, "no member has the name or id \"m9\"");
     check(&cluster, "member add m2 --learner --peer-urls=unix://missing:1", 0, "added");
@@ -94,5 +90,5 @@ fn an_ambiguous_name_or_id_removes_no_member() {
     remove(&twin.to_string(), twin);
     // This name is also a hexadecimal number.
     remove("db3", join(&cluster, "db3"));
-    assert_eq!(run(&cluster, "member list").text().lines().count(), 1);
+    assert_eq!(cluster.run("member list").text().lines().count(), 1);
 }

@@ -2,10 +2,9 @@
 
 use std::net::TcpListener;
 
-use holdfast_cli::ctl::command_line::Parsed;
+use holdfast_cli::ctl::Session;
 use holdfast_cli::ctl::commands::mirror::Names;
 use holdfast_cli::ctl::settings::Settings;
-use holdfast_cli::ctl::{Session, command_line};
 use rustix::process::Signal;
 
 use crate::world::{Cluster, Ended, Running};
@@ -120,10 +119,8 @@ async fn a_mirror_waits_for_its_clusters_unless_a_limit_is_given() {
 #[test]
 fn a_mirror_changes_only_the_prefix_of_a_key() {
     let names = |flags: &[&str]| {
-        let args = [&["make-mirror", "d"], flags].concat();
-        let args: Vec<Vec<u8>> = args.iter().map(|arg| arg.as_bytes().to_vec()).collect();
-        let Ok(Parsed::Run(run)) = command_line::parse(&args) else { panic!("{flags:?}") };
-        Names::of(&run.flags)
+        let run = crate::parse(&[&["make-mirror", "d"], flags].concat());
+        Names::of(&run.expect("they are flags").flags)
     };
     let there = |flags: &[&str], key: &[u8]| {
         let names = names(flags).expect("they fit");

@@ -7,7 +7,7 @@ use holdfast_cli::ctl::command_line;
 use holdfast_cli::ctl::command_line::{Parsed, completion};
 use holdfast_storage::test_aids::skipped;
 
-use crate::world::ctl;
+use crate::world::{Ended, ctl, holdfast};
 
 fn page(words: &str) -> String {
     let args: Vec<Vec<u8>> = words.split(' ').map(|word| word.as_bytes().to_vec()).collect();
@@ -54,18 +54,13 @@ fn each_command_of_etcdctl_is_listed_and_has_a_help_text() {
 #[test]
 fn help_with_an_unknown_command_is_no_error() {
     for tool in ["ctl", "util"] {
-        let run = |args: &[&str]| {
-            let output = Command::new(env!("CARGO_BIN_EXE_holdfast")).arg(tool).args(args).output();
-            let output = output.expect("the binary runs");
-            let [out, err] = [output.stdout, output.stderr].map(String::from_utf8);
-            (output.status.code(), out.expect("it is text"), err.expect("it is text"))
-        };
-        let (code, out, err) = run(&["help", "foo", "bar"]);
-        assert_eq!((code, out.as_str()), (Some(0), ""), "{tool}");
+        let run = |words: &str| holdfast(&format!("{tool} {words}"));
+        let Ended { code, out, err } = run("help foo bar");
+        assert_eq!((code, out), (0, Vec::new()), "{tool}");
         assert!(err.starts_with("Unknown help topic [`foo` `bar`]\n"), "{tool}: {err}");
         assert!(err.contains("Usage:") && err.contains("snapshot"), "{tool}: {err}");
-        assert_eq!(run(&["help", "snapshot", "foo"]), run(&["help", "snapshot"]), "{tool}");
-        assert_eq!(run(&["foo", "--help"]).0, Some(1), "{tool}");
+        assert_eq!(run("help snapshot foo"), run("help snapshot"), "{tool}");
+        assert_eq!(run("foo --help").code, 1, "{tool}");
     }
 }
 

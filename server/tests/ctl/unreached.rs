@@ -72,15 +72,8 @@ fn each_unreachable_endpoint_gets_its_own_error_line() {
 fn a_watch_names_the_cause_while_it_waits() {
     let (_socket, address) = refusing();
     let mut watch = Command::new("timeout");
-    watch.args([
-        "60",
-        env!("CARGO_BIN_EXE_holdfast"),
-        "ctl",
-        "watch",
-        "a",
-        "--endpoints",
-        &address,
-    ]);
+    watch.args(["60", env!("CARGO_BIN_EXE_holdfast")]);
+    watch.args(["ctl", "watch", "a", "--endpoints", &address]);
     let mut watch = watch.stderr(Stdio::piped()).spawn().expect("the binary runs");
     let line = BufReader::new(watch.stderr.take().expect("it was asked for")).lines().next();
     let pid = rustix::process::Pid::from_child(&watch);

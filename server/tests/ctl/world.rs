@@ -78,8 +78,12 @@ impl Cluster {
     /// Runs the client with all endpoints, the last member's first, and waits for its end.
     pub(crate) fn ctl(&self, args: &[&str], input: &str) -> Ended {
         let endpoints = self.endpoints_from(self.members.size() - 1);
-        let args = [&["--endpoints", &endpoints], args].concat();
-        ctl(&args.iter().map(|arg| arg.as_bytes()).collect::<Vec<_>>(), input.as_bytes())
+        ctl(&[&["--endpoints", &endpoints], args].concat(), input.as_bytes())
+    }
+
+    /// Like `ctl`, with the words of a line, and without input.
+    pub(crate) fn run(&self, line: &str) -> Ended {
+        self.ctl(&Vec::from_iter(line.split(' ')), "")
     }
 
     /// Starts the client with all endpoints, beginning with that of member `at`.
@@ -131,6 +135,11 @@ pub(crate) fn ctl(args: &[impl AsRef<[u8]>], input: &[u8]) -> Ended {
     finish(command(&CLIENT_IN_TIME, args), input)
 }
 
+/// Runs the binary with the words of a line.
+pub(crate) fn holdfast(line: &str) -> Ended {
+    finish(command(&CLIENT_IN_TIME[..3], &Vec::from_iter(line.split(' '))), b"")
+}
+
 /// Like [`ctl`], with a variable in its environment.
 pub(crate) fn ctl_with(variable: (&str, &[u8]), args: &[&str]) -> Ended {
     let mut command = command(&CLIENT_IN_TIME, args);
@@ -175,13 +184,8 @@ impl Running {
         let mut child = command(program, args).spawn().expect("the binary runs");
         let out = BufReader::new(child.stdout.take().expect("it was asked for"));
         let (send, lines) = channel();
-        std::thread::spawn(move || {
-            for line in out.lines().map_while(Result::ok) {
-                if send.send(line).is_err() {
-                    return;
-                }
-            }
-        });
+        let mut all = out.lines().map_while(Result::ok);
+        std::thread::spawn(move || all.try_for_each(|line| send.send(line)));
         Running { input: child.stdin.take(), child, lines, said: Vec::new() }
     }
 

@@ -10,16 +10,12 @@ use std::time::Duration;
 use holdfast_server::{Config, Keys, Member};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::{FREE_PORT, Outcome};
-
-/// This variable is set in the child process that runs the test alone.
-const ALONE: &str = "HOLDFAST_TEST_ALONE";
+use crate::{ALONE, FREE_PORT, Outcome, block_on};
 
 #[test]
 fn a_member_writes_on_while_its_program_has_all_descriptors() -> Outcome {
     if std::env::var_os(ALONE).is_some() {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        return runtime.expect("a runtime").block_on(alone());
+        return block_on(alone());
     }
     let name = "descriptors::a_member_writes_on_while_its_program_has_all_descriptors";
     let mut command = Command::new(std::env::current_exe().expect("it runs"));

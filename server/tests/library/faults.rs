@@ -23,8 +23,7 @@ async fn a_write_whose_answer_is_lost_has_happened() -> Outcome {
 
     let mut remote = pb::KvClient::new(channel(&cluster.client_urls()[1]).await);
     cluster.lose_answer();
-    let put = pb::PutRequest { key: "a".into(), value: "2".into(), ..Default::default() };
-    remote.put(put).await.expect_err("the answer is lost");
+    remote.put(put_a("2")).await.expect_err("the answer is lost");
     assert_eq!(listed(&client, "a").await?, "a=2");
     client.put("a", vec![7; 1 << 20]).await.map(drop)
 }
@@ -67,13 +66,11 @@ async fn withheld_watch_events_do_not_use_up_the_connections_flow_control_window
     let watch = pb::WatchClient::new(channel.clone()).watch(tokio_stream::once(create)).await;
     let _watch = watch.expect("it is created");
     let puts = async {
-        let put = pb::PutRequest {
-            key: "a".into(),
-            value: vec![7; 100_000].into(),
-            ..Default::default()
-        };
         for _ in 0..5 {
-            pb::KvClient::new(channel.clone()).put(put.clone()).await.expect("it is answered");
+            pb::KvClient::new(channel.clone())
+                .put(put_a(vec![7; 100_000]))
+                .await
+                .expect("it is answered");
         }
     };
     during(cluster.compact_during_reconnect(LONG), puts).await;
@@ -109,6 +106,10 @@ async fn during<T>(fault: impl Future, work: impl Future<Output = T>) -> T {
     }
 }
 
+fn put_a(value: impl Into<bytes::Bytes>) -> pb::PutRequest {
+    pb::PutRequest { key: "a".into(), value: value.into(), ..Default::default() }
+}
+
 async fn watch_a(channel: Channel) -> Result<Streaming<pb::WatchResponse>, tonic::Status> {
     let create =
         pb::WatchCreateRequest { key: "a".into(), start_revision: 1, ..Default::default() };
@@ -123,13 +124,8 @@ async fn a_frozen_member_carries_out_an_old_write_after_a_newer_one() -> Outcome
     let leader = cluster.leader().await?;
     let (frozen, other) = ((leader + 1) % 3, cluster.member(leader).expect("it runs").client());
     let mut remote = pb::KvClient::new(channel(&cluster.client_urls()[frozen]).await);
-    let put = |value: &'static str| pb::PutRequest {
-        key: "a".into(),
-        value: value.into(),
-        ..Default::default()
-    };
-    remote.put(put("first")).await.expect("it is connected");
-    let mut old = std::pin::pin!(remote.put(put("old")));
+    remote.put(put_a("first")).await.expect("it is connected");
+    let mut old = std::pin::pin!(remote.put(put_a("old")));
     let newer = async {
         timeout(BRIEF, &mut old).await.expect_err("the member stands still");
         other.put("a", "new").await

@@ -18,6 +18,9 @@ use tonic::transport::{Channel, Endpoint};
 
 type Outcome = Result<(), Error>;
 
+/// This variable is set in a child process that runs one test alone.
+const ALONE: &str = "HOLDFAST_TEST_ALONE";
+
 const FREE_PORT: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0));
 
 /// Longer than any test, so that only the test ends a lease.
@@ -34,6 +37,12 @@ async fn start(config: Config) -> Result<(Member, Client), Error> {
 
 async fn temporary() -> Result<(Member, Client), Error> {
     start(Config::temporary()).await
+}
+
+/// Runs a test that cannot be an async test, because it must prepare its thread or its process.
+fn block_on(test: impl Future<Output = Outcome>) -> Outcome {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.expect("a runtime").block_on(test)
 }
 
 /// A configuration from these flags, with free ports instead of the default ones.

@@ -13,10 +13,7 @@ use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_server::{Cluster, Config, Member, Tls};
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 
-use crate::{FREE_PORT, Outcome, channel, flags};
-
-/// This variable is set in the child process that runs the test alone.
-const ALONE: &str = "HOLDFAST_TEST_ALONE";
+use crate::{ALONE, FREE_PORT, Outcome, block_on, channel, flags};
 
 /// The lines printed before and after the members run, to delimit their output.
 const BEGIN: &str = "members begin\n";
@@ -25,8 +22,7 @@ const END: &str = "members end\n";
 #[test]
 fn members_leave_their_process_as_it_was() -> Outcome {
     if std::env::var_os(ALONE).is_some() {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        return runtime.expect("a runtime").block_on(alone());
+        return block_on(alone());
     }
     let [folder, temporary] = [(); 2].map(|()| tempfile::tempdir().expect("a folder"));
     let socket = folder.path().join("notify");
@@ -50,8 +46,7 @@ fn members_leave_their_process_as_it_was() -> Outcome {
 #[test]
 fn a_member_survives_a_seccomp_filter_that_kills_for_optional_system_calls() -> Outcome {
     let serve = || {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        runtime.expect("a runtime").block_on(async {
+        block_on(async {
             let member = Member::start(Config::temporary()).await?;
             member.client().put("a", "1").await?;
             member.stop().await
@@ -69,8 +64,7 @@ fn a_member_survives_a_seccomp_filter_that_kills_for_optional_system_calls() -> 
 fn only_temporary_data_go_without_syncs_unasked() -> Outcome {
     if let Ok(case) = std::env::var(ALONE) {
         setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) }).expect("lower");
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        return runtime.expect("a runtime").block_on(write_in(&case));
+        return block_on(write_in(&case));
     }
     for (case, syncs) in [
         ("temporary", false),

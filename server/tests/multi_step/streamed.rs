@@ -7,7 +7,7 @@
 
 use bytes::{Bytes, BytesMut};
 use holdfast_core::api::query::Query;
-use holdfast_core::api::request::{DeleteRange, KeyRange, Op, Put};
+use holdfast_core::api::request::{DeleteRange, KeyRange, Op};
 use holdfast_core::id::{ClusterId, LeaseId, MemberId, Revision};
 use holdfast_member::services::multi_step::{MultiStepCall, Step};
 use holdfast_net::call::{Code, GrpcStatus, Method};
@@ -18,7 +18,7 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use prost::Message;
 
-use crate::multi_step::world::World;
+use crate::multi_step::world::{World, put_op};
 
 const ORIGIN: Origin = Origin { cluster: ClusterId(1), member: MemberId(2) };
 
@@ -36,16 +36,8 @@ fn op() -> impl Strategy<Value = Op> {
         20 => (0..4u8).prop_map(|byte| vec![byte; usize::from(byte)]),
         1 => (0..4u8).prop_map(|byte| vec![byte; 20_000]),
     ];
-    let put = (any::<u8>(), value, 0..2i64).prop_map(|(number, value, lease)| {
-        Op::Put(Put {
-            key: key(number),
-            value: value.into(),
-            lease: LeaseId(lease),
-            prev_kv: false,
-            ignore_value: false,
-            ignore_lease: false,
-        })
-    });
+    let put = (any::<u8>(), value, 0..2i64)
+        .prop_map(|(number, value, lease)| put_op(key(number), value.into(), LeaseId(lease)));
     let delete = any::<u8>().prop_map(|number| {
         Op::DeleteRange(DeleteRange { keys: KeyRange::single(key(number)), prev_kv: false })
     });
@@ -202,10 +194,7 @@ fn a_sorted_answer_comes_in_pieces() {
     let mut world = World::new();
     for number in 0..KEYS {
         let value = vec![KEYS - number; 20_000].into();
-        let (prev_kv, ignore_value, ignore_lease) = (false, false, false);
-        let lease = LeaseId::NONE;
-        let put = Put { key: key(number), value, lease, prev_kv, ignore_value, ignore_lease };
-        world.write(Op::Put(put)).expect("there is room");
+        world.write(put_op(key(number), value, LeaseId::NONE)).expect("there is room");
     }
     let all = RangeRequest {
         key: "\0".into(),

@@ -295,14 +295,11 @@ fn lease(word: &str) -> Parsed<i64> {
 }
 
 fn put(key: &str, value: &str, id: &str) -> Parsed<Op> {
-    Ok(Op::Put(Put {
-        key: key.to_owned().into(),
-        value: value.to_owned().into(),
-        lease: LeaseId(lease(id)?),
-        prev_kv: false,
-        ignore_value: false,
-        ignore_lease: false,
-    }))
+    Ok(put_op(key.to_owned().into(), value.to_owned().into(), LeaseId(lease(id)?)))
+}
+
+pub(crate) fn put_op(key: Bytes, value: Bytes, lease: LeaseId) -> Op {
+    Op::Put(Put { key, value, lease, prev_kv: false, ignore_value: false, ignore_lease: false })
 }
 
 fn write(words: &[&str]) -> Parsed<Op> {

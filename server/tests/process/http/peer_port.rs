@@ -84,7 +84,7 @@ async fn the_peer_ports_http_endpoints_need_a_peer_certificate_and_no_quorum() {
     let own = Tls::make(&dir.join("own"), &authority).expect("they are written");
     Tls::make(&dir.join("other"), &Authority::new("other")).expect("they are written");
     authority.write(&dir.join("other/ca.crt"));
-    let other = Tls::read(&dir.join("other").to_string_lossy()).expect("they are read");
+    let other = Tls::read(dir.join("other")).expect("they are read");
     cluster.use_tls(own.clone());
     cluster.start(0);
     // Wait for the client port. The peer port's HTTP endpoints are ready before it opens.
