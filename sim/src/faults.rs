@@ -195,10 +195,7 @@ impl FaultHandler<'_> {
             }
             FaultKind::SlowLinks { bytes_per_ms, .. } => self.slow_links(member, bytes_per_ms),
             FaultKind::FullDisk { .. } => {
-                let slot = &mut self.cluster[member];
-                slot.disk.set_capacity(slot.disk.used());
-                slot.full = true;
-                self.cx.see(&Seen::Full { member });
+                self.limit_disk(member, 0);
                 Active { member, disk: true, ..Active::default() }
             }
             FaultKind::Drift { rate, .. } => {
@@ -232,6 +229,13 @@ impl FaultHandler<'_> {
             }
             other => unreachable!("{other:?} has no state, or only the madsim world draws it"),
         }
+    }
+
+    pub(crate) fn limit_disk(&mut self, member: usize, free_bytes: u64) {
+        let slot = &mut self.cluster[member];
+        slot.disk.set_capacity(slot.disk.used() + free_bytes);
+        slot.full = true;
+        self.cx.see(&Seen::Full { member });
     }
 
     fn slow_links(&mut self, member: usize, bytes_per_ms: u64) -> Active {

@@ -22,14 +22,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_core::api::request::{Op, Put};
-use holdfast_core::id::{LeaseId, Revision};
+use holdfast_core::id::Revision;
 use holdfast_core::store::View;
 use holdfast_core::support::rng::Rng;
 use holdfast_storage::engine::{Engine, EngineOptions};
 
 use super::RunOptions;
-use super::scenario::{Scenario, Verdict, quiet};
-use crate::cluster::slot::OWN_CALL;
+use super::scenario::{Scenario, Verdict, bare, noise};
 use crate::config::SeedConfig;
 use crate::faults::bad_disk::places::Place;
 use crate::hardware::disk::damage::Damage;
@@ -58,11 +57,15 @@ type Tally = BTreeMap<(&'static str, Damage), [u64; 2]>;
 impl Scenario {
     fn with_damage(config: SeedConfig) -> Scenario {
         let verbose = std::env::var_os("DAMAGE_VERBOSE").is_some();
-        let mut scenario = Scenario::start(
-            RunOptions { seed: config.seed, verbose, ..RunOptions::default() },
-            config,
-        );
+        let options = RunOptions { seed: config.seed, verbose, ..RunOptions::default() };
+        let mut scenario = Scenario::start(options, config);
         scenario.world.cx.verifier.leave_out(&LEFT_OUT);
+        scenario
+    }
+
+    /// Starts a cluster, and waits until its members know each other's births.
+    fn founded(config: SeedConfig) -> Scenario {
+        let (members, mut scenario) = (config.members, Scenario::founded(config));
         scenario
     }
 
@@ -75,21 +78,14 @@ impl Scenario {
         for _ in 0..count {
             let (revision, ignore_value) = (self.world.cx.model().revision(), rng.chance(15));
             let len = if ignore_value { 0 } else { rng.between(1, 300) };
-            let value = (0..len).map(|_| rng.below(256) as u8).collect::<Vec<_>>().into();
+            let value = noise(len as usize, rng);
             let (key, prev_kv) = (format!("k/{}", rng.below(60)).into(), rng.chance(15));
             let op = match rng.chance(2) {
                 true => Op::Compact { revision: Revision(revision.0 * 2 / 3) },
-                false => Op::Put(Put {
-                    key,
-                    value,
-                    lease: LeaseId::NONE,
-                    prev_kv,
-                    ignore_value,
-                    ignore_lease: false,
-                }),
+                false => Op::Put(Put { key, value, prev_kv, ignore_value, ..Put::default() }),
             };
             let member = rng.below(MEMBERS as u64) as usize;
-            self.ask(Some(member), |edge, now, inbox| edge.propose(now, OWN_CALL, op, inbox));
+            self.propose(member, op);
             self.run_for(Duration::from_millis(rng.below(30)));
         }
         self.laws_hold()
@@ -98,8 +94,8 @@ impl Scenario {
     /// Whether the member has applied the whole log and can read all its data. Wrong data is an
     /// error (rule 1).
     fn is_up_to_date(&self, member: usize) -> Result<bool, String> {
-        let Some(process) = &self.world.cluster[member].process else { return Ok(false) };
-        let view = process.driver.engine().snapshot();
+        let Some(driver) = self.driver(member) else { return Ok(false) };
+        let view = driver.engine().snapshot();
         if view.mark().applied.index.0 != self.world.cx.log().len() as u64 || digest(&view).is_err()
         {
             return Ok(false);
@@ -109,8 +105,7 @@ impl Scenario {
             Err(what) if what.contains("damaged on the disk") => return Ok(false),
             compared => compared.map_err(|what| format!("m{member} has wrong data: {what}"))?,
         }
-        Ok(process.driver.node().virtual_tail().is_none()
-            && process.driver.engine().damage().places == 0)
+        Ok(driver.node().virtual_tail().is_none() && driver.engine().damage().places == 0)
     }
 
     fn has_whole_files(&self, member: usize) -> bool {
@@ -146,11 +141,7 @@ impl Scenario {
         let (member, stops) = (rng.below(MEMBERS as u64) as usize, rng.chance(60));
         self.run_for(CONFIRMED);
         if stops {
-            self.world.faults().crash(
-                member,
-                rng.chance(50),
-                Duration::from_millis(rng.between(20, 2_000)),
-            );
+            self.crash(member, rng.chance(50), Duration::from_millis(rng.between(20, 2_000)));
         }
         let (kind, disk) =
             (KINDS[rng.below(KINDS.len() as u64) as usize], &self.world.cluster[member].disk);
@@ -173,19 +164,13 @@ impl Scenario {
             if rng.chance(30) {
                 // The power fails during the repair, and perhaps again during the next start.
                 self.world.cluster[member].power_failures_left = rng.below(3) as u8;
-                self.world.faults().crash(
-                    member,
-                    true,
-                    Duration::from_millis(rng.between(20, 500)),
-                );
+                self.crash(member, true, Duration::from_millis(rng.between(20, 500)));
             }
         }
         self.run_for(SCRUB_INTERVAL * 2);
         if self.world.cluster[member].failures > 0 {
-            return Err(what(format!(
-                "the member refuses to start: {:?}",
-                self.world.cluster[member].halt
-            )));
+            let halt = &self.world.cluster[member].halt;
+            return Err(what(format!("the member refuses to start: {halt:?}")));
         }
         self.must_heal().map_err(what)?;
         counts[1] += u64::from(self.world.cx.counts.damage_found > found);
@@ -194,7 +179,7 @@ impl Scenario {
 }
 
 fn run(seed: u64, tally: &mut Tally) -> Verdict {
-    let mut config = SeedConfig { archives: false, ..quiet(seed, MEMBERS, 0) };
+    let mut config = bare(seed, MEMBERS, 0);
     config.limits.scrub_interval = Some(SCRUB_INTERVAL);
     let (mut scenario, mut rng) = (Scenario::with_damage(config), Rng::new(seed));
     scenario.know_births(0..MEMBERS)?;

@@ -14,19 +14,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_core::api::query::{Query, Write};
-use holdfast_core::api::request::{KeyRange, Put};
-use holdfast_core::id::LeaseId;
+use holdfast_core::api::request::KeyRange;
 use holdfast_core::limits::Limits;
 use holdfast_core::store::View;
-use holdfast_member::auth::Credential;
-use holdfast_member::edge::{Arrival, CallQuery};
+use holdfast_member::edge::Arrival;
 use holdfast_net::call::ConnectionId;
 use holdfast_storage::engine::Sizes;
 
 use super::RunOptions;
 use super::report::Report;
-use super::scenario::{PATIENCE, Scenario, Verdict, quiet};
-use crate::cluster::slot::OWN_CALL;
+use super::scenario::{PATIENCE, Scenario, Verdict, bare, put_of};
 use crate::config::{SeedConfig, StorageMix};
 use crate::hardware::disk::Latency;
 
@@ -49,10 +46,9 @@ const QUIET: [(u64, &str, usize); 3] = [
 ];
 
 pub(super) fn play(options: &RunOptions, report: &mut Report) {
-    let drawn = quiet(options.seed, MEMBERS, 0);
+    let drawn = bare(options.seed, MEMBERS, 0);
     // The small sizes of other runs would make this one slow.
     let config = SeedConfig {
-        archives: false,
         limits: Limits {
             unsaved_bytes_max: 16 << 20,
             checkpoint_bytes: 4 << 20,
@@ -62,10 +58,7 @@ pub(super) fn play(options: &RunOptions, report: &mut Report) {
         latency: Latency { spread: Duration::from_millis(1), ..drawn.latency },
         ..drawn
     };
-    let mut scenario = Scenario::start(RunOptions { only: Some(LAW), ..options.clone() }, config);
-    if let Err(what) = scenario.flood() {
-        scenario.world.cx.broke(LAW, what);
-    }
+    let scenario = Scenario::play(LAW, options, config, Scenario::flood);
     scenario.finish("the run with a flood of writes", report);
 }
 
@@ -88,8 +81,7 @@ impl Scenario {
         }
         let all = KeyRange::from_wire("/flood/".into(), "/flood0".into());
         self.wait(PATIENCE, "all writes of the flood", |scenario| {
-            let process = scenario.world.cluster[member].process.as_ref();
-            let keys = process.map(|process| process.driver.engine().snapshot().count(&all));
+            let keys = scenario.driver(member).map(|it| it.engine().snapshot().count(&all));
             keys == Some((writes + QUIET.len()) as u64)
         })?;
         let most = AHEAD_BYTES_MAX / (value_bytes + WRITE_BYTES) + QUIET.len();
@@ -103,24 +95,13 @@ impl Scenario {
     }
 
     fn put_over(&mut self, member: usize, connection: u64, key: &str, value: Bytes) {
-        let put = Put {
-            key: key.to_owned().into(),
-            value,
-            lease: LeaseId::NONE,
-            prev_kv: false,
-            ignore_value: false,
-            ignore_lease: false,
-        };
-        let query = Query::Write(Write::Put(put));
-        let asked = CallQuery { call: OWN_CALL, query, by: Credential::None };
         let connection = ConnectionId { number: connection, client: None };
         let arrival = Arrival { connection, ..Arrival::default() };
-        self.ask(Some(member), |edge, now, inbox| edge.take_query(now, asked, arrival, inbox));
+        self.query(member, Query::Write(Write::Put(put_of(key, value))), arrival);
     }
 
     fn revision_of(&self, member: usize, key: &str) -> Result<i64, String> {
-        let process = self.world.cluster[member].process.as_ref();
-        let row = process.and_then(|it| it.driver.engine().snapshot().row(key.as_bytes()));
+        let row = self.driver(member).and_then(|it| it.engine().snapshot().row(key.as_bytes()));
         row.map(|row| row.modified.main.0).ok_or(format!("m{member} lacks {key}"))
     }
 }

@@ -12,8 +12,7 @@ use std::time::Duration;
 
 use super::RunOptions;
 use super::report::Report;
-use super::scenario::{PATIENCE, Scenario, Verdict, quiet};
-use crate::config::SeedConfig;
+use super::scenario::{PATIENCE, Scenario, Verdict, bare};
 use crate::laws::Seen;
 
 pub(super) const LAW: &str = "R12";
@@ -24,12 +23,8 @@ pub(super) fn play(options: &RunOptions, report: &mut Report) {
         if report.violation.is_some() {
             return;
         }
-        let config = SeedConfig { archives: false, ..quiet(options.seed, MEMBERS, 0) };
-        let options = RunOptions { only: Some(LAW), ..options.clone() };
-        let mut scenario = Scenario::start(options, config);
-        if let Err(what) = scenario.member_loses_disk(member) {
-            scenario.world.cx.broke(LAW, what);
-        }
+        let config = bare(options.seed, MEMBERS, 0);
+        let scenario = Scenario::play(LAW, options, config, |it| it.member_loses_disk(member));
         scenario.finish(&format!("the run in which m{member} loses its disk"), report);
     }
 }

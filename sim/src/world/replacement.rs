@@ -21,9 +21,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use holdfast_core::api::membership::MemberChange;
-use holdfast_core::api::request::Op;
 use holdfast_core::api::response::Member;
-use holdfast_core::api::status::Role;
 use holdfast_core::fencing::newcomer::{Claim, Newcomer, Next, Survey};
 use holdfast_core::id::MemberId;
 use holdfast_core::node::input::Input;
@@ -33,7 +31,6 @@ use super::RunOptions;
 use super::report::Report;
 use super::scenario::{PATIENCE, Scenario, Verdict, quiet};
 use crate::config::{CLUSTER, member_id, place_of};
-use crate::faults::links_around;
 use crate::hardware::clock::Moment;
 
 /// The laws that only these runs check.
@@ -165,7 +162,7 @@ impl Run {
             self.run_for(ROUND)?;
         }
         self.start_applicant(1, false);
-        self.scenario.world.faults().crash(1, self.rng.chance(50), LONG);
+        self.scenario.crash(1, self.rng.chance(50), LONG);
         self.run_for(LONG)?;
         self.applicants.clear();
         self.must_heal()
@@ -174,7 +171,7 @@ impl Run {
     /// m1 is down for long, and a single request to replace it arrives. The operator removes m1.
     /// Then its machine starts with an empty disk.
     fn silent_member_is_removed_by_operator(&mut self) -> Outcome {
-        self.scenario.world.faults().crash(1, true, PATIENCE * 10);
+        self.scenario.crash(1, true, PATIENCE * 10);
         self.run_for(LONG / 2)?;
         (0..self.machines).for_each(|member| self.send_claim(member, member_id(1)));
         self.run_for(LONG)?;
@@ -190,7 +187,7 @@ impl Run {
 
     /// Two of three disks are lost, and the third member is down for a while.
     fn majority_is_lost(&mut self) -> Outcome {
-        self.scenario.world.faults().crash(0, true, LONG / 2);
+        self.scenario.crash(0, true, LONG / 2);
         (1..3).for_each(|member| self.lose_disk(member));
         self.run_for(LONG)?;
         if let Some(fault) = &self.scenario.world.cluster[0].halt {
@@ -231,7 +228,7 @@ impl Run {
     fn lose_disk(&mut self, member: usize) {
         self.scenario.world.cx.say(|| format!("m{member} loses its disk"));
         self.scenario.world.cluster[member].over = true;
-        self.scenario.world.faults().crash(member, self.rng.chance(50), Duration::ZERO);
+        self.scenario.crash(member, self.rng.chance(50), Duration::ZERO);
         self.may_go.insert(member);
         self.start_applicant(member % STEP, true);
     }
@@ -329,13 +326,7 @@ impl Run {
 
     /// Checks that the membership changes committed since the last call were justified (R23).
     fn check_changes(&mut self) -> Outcome {
-        let steps = &self.scenario.world.cx.model().steps()[self.checked..];
-        self.checked += steps.len();
-        let changes = steps.iter().filter_map(|step| match &step.op {
-            Op::Member(change) if step.verdict.is_ok() => Some(change.clone()),
-            _ => None,
-        });
-        for change in changes.collect::<Vec<_>>() {
+        for change in self.scenario.changes_since(&mut self.checked) {
             let member = place_of(change.id()).expect("these runs have no markers");
             let has_run = self.scenario.world.cluster[member].started;
             let is_allowed = match change {
@@ -376,20 +367,16 @@ impl Run {
         }
         self.faults_left -= 1;
         let lasts = Duration::from_millis(self.rng.between(100, 6_000));
-        let world = &mut self.scenario.world;
-        let role =
-            |member: usize| Some(world.cluster[member].process.as_ref()?.driver.output.status.role);
-        let running: Vec<usize> =
-            (0..world.cluster.len()).filter(|one| role(*one).is_some()).collect();
-        let leader = running.iter().find(|one| role(**one) == Some(Role::Leader));
+        let scenario = &mut self.scenario;
+        let all = 0..scenario.world.cluster.len();
+        let running: Vec<usize> = all.filter(|one| scenario.driver(*one).is_some()).collect();
+        let leader = running.iter().find(|one| scenario.leads(**one));
         let any = running.get(self.rng.below(running.len().max(1) as u64) as usize);
         let Some(&member) = leader.filter(|_| self.rng.chance(75)).or(any) else { return };
         if self.rng.chance(50) {
-            return world.faults().crash(member, self.rng.chance(50), lasts);
+            return scenario.crash(member, self.rng.chance(50), lasts);
         }
-        let links = links_around(member, &world.cluster);
-        world.cluster.cut(&links);
-        self.cuts.push((links, world.cx.now().after(lasts)));
+        self.cuts.push((scenario.cut_off(member), scenario.world.cx.now().after(lasts)));
     }
 }
 

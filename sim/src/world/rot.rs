@@ -17,21 +17,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_core::api::kv::KeyValue;
-use holdfast_core::api::query::Query;
-use holdfast_core::api::request::{Op, Put};
+use holdfast_core::api::request::Op;
 use holdfast_core::api::response::Alarm;
-use holdfast_core::api::status::Role;
-use holdfast_core::id::{LeaseId, MemberId, RevSub};
+use holdfast_core::id::{MemberId, RevSub};
 use holdfast_core::node::output::Reclaim;
 use holdfast_core::store::{Batch, Change, Record, Row, Store, View};
-use holdfast_member::auth::Credential;
-use holdfast_member::edge::{Arrival, CallQuery, HashChecks};
+use holdfast_member::edge::HashChecks;
 use holdfast_storage::disk::Disk;
 use holdfast_storage::engine::{Engine, EngineOptions};
 
 use super::RunOptions;
-use super::scenario::{Scenario, quiet};
-use crate::cluster::slot::OWN_CALL;
+use super::scenario::{Scenario, put_of, quiet};
 use crate::config::{SeedConfig, member_id};
 use crate::hardware::disk::SimDisk;
 
@@ -54,32 +50,23 @@ pub struct Found {
 pub fn compared(seed: u64, checks: HashChecks, leads: bool, patience: Duration) -> Found {
     let (mut scenario, rotten) = Scenario::calm(seed, checks);
     scenario.write_for(Duration::from_secs(3));
-    assert!(
-        scenario.world.cx.model().alarms().is_empty(),
-        "nothing is wrong yet: {:?}",
-        scenario.world.cx.model().alarms()
-    );
+    let alarms = scenario.world.cx.model().alarms();
+    assert!(alarms.is_empty(), "nothing is wrong yet: {alarms:?}");
     scenario.restart(rotten, true);
     let since = scenario.world.cx.now();
     while scenario.world.cx.model().alarms().is_empty() {
-        assert!(
-            scenario.world.cx.now().since(since) < patience,
-            "nobody notices that m{rotten} has rotted"
-        );
+        let waited = scenario.world.cx.now().since(since);
+        assert!(waited < patience, "nobody notices that m{rotten} has rotted");
         if leads && scenario.leader() != Some(rotten) {
-            scenario.let_lead(rotten);
+            scenario.move_leader(rotten);
         }
         scenario.write_for(Duration::from_millis(100));
     }
     let (after, led) = (scenario.world.cx.now().since(since), scenario.leader() == Some(rotten));
     // Keeps running, to see whether later comparisons raise alarms for other members.
     scenario.write_for(patience);
-    Found {
-        rotten: member_id(rotten),
-        alarms: scenario.world.cx.model().alarms().clone(),
-        after,
-        led,
-    }
+    let alarms = scenario.world.cx.model().alarms().clone();
+    Found { rotten: member_id(rotten), alarms, after, led }
 }
 
 /// Starts a member that compares its hash with its peers before it serves clients. Returns the
@@ -125,23 +112,6 @@ impl Scenario {
         assert_eq!(self.world.cx.verifier.violation(), None);
     }
 
-    fn leader(&self) -> Option<usize> {
-        let leads = |place: &usize| {
-            let process = self.world.cluster[*place].process.as_ref();
-            process.is_some_and(|process| process.driver.output.status.role == Role::Leader)
-        };
-        (0..self.world.cluster.len()).find(leads)
-    }
-
-    /// Asks the leader to transfer the leadership to a member.
-    fn let_lead(&mut self, member: usize) {
-        let query = Query::MoveLeader { to: member_id(member) };
-        let asked = CallQuery { call: OWN_CALL, query, by: Credential::None };
-        self.ask(self.leader(), |edge, now, inbox| {
-            edge.take_query(now, asked, Arrival::default(), inbox)
-        });
-    }
-
     /// Writes new keys for some time. Compacts only if the members compare hashes at compactions.
     /// Otherwise a compaction could break the check at a start: the peers cannot hash a state from
     /// before their last compaction.
@@ -154,23 +124,16 @@ impl Scenario {
                 9 if compacts && self.world.cx.model().compacted() < revision => {
                     Op::Compact { revision }
                 }
-                _ => Op::Put(Put {
-                    key: format!("k/{}", self.world.cx.now().0).into(),
-                    value: Bytes::from_static(b"sound"),
-                    lease: LeaseId::NONE,
-                    prev_kv: false,
-                    ignore_value: false,
-                    ignore_lease: false,
-                }),
+                _ => Op::Put(put_of(&format!("k/{}", self.world.cx.now().0), "sound")),
             };
-            self.ask(self.leader(), |edge, now, inbox| edge.propose(now, OWN_CALL, op, inbox));
+            self.propose(self.leader(), op);
             self.pass(Duration::from_millis(20));
         }
     }
 
     /// Restarts a member, and corrupts its data in between if `rots`.
     fn restart(&mut self, member: usize, rots: bool) {
-        self.world.faults().crash(member, false, Duration::from_millis(500));
+        self.crash(member, false, Duration::from_millis(500));
         if rots {
             rot(&self.world.cluster[member].disk);
         }

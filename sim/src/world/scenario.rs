@@ -6,16 +6,22 @@ pub mod runs;
 use std::ops::Range;
 use std::time::Duration;
 
+use bytes::Bytes;
+use holdfast_core::api::membership::MemberChange;
+use holdfast_core::api::query::Query;
 use holdfast_core::api::request::{Op, Put};
 use holdfast_core::api::response::Member;
-use holdfast_core::id::{LeaseId, Position};
+use holdfast_core::api::status::Role;
+use holdfast_core::id::Position;
 use holdfast_core::machine;
 use holdfast_core::message::SnapshotMeta;
 use holdfast_core::mvcc::memory_store::MemoryStore;
 use holdfast_core::store::{Store, View};
+use holdfast_core::support::rng::Rng;
 use holdfast_core::time::Instant;
-use holdfast_member::driver::DriverInput;
-use holdfast_member::edge::{Edge, HashChecks};
+use holdfast_member::auth::Credential;
+use holdfast_member::driver::{Driver, DriverInput};
+use holdfast_member::edge::{Arrival, CallQuery, Edge, HashChecks};
 use holdfast_member::restore::{NewState, copy};
 
 use super::report::Report;
@@ -23,6 +29,7 @@ use super::{RunOptions, World};
 use crate::cluster::endpoint::Endpoint;
 use crate::cluster::slot::{OWN_CALL, Slot};
 use crate::config::{SeedConfig, WorkMix, member_id};
+use crate::faults::links_around;
 use crate::hardware::clock::RATE_TRUE;
 use crate::hardware::disk::Latency;
 use crate::hardware::network::Quality;
@@ -60,19 +67,26 @@ pub fn quiet(seed: u64, members: usize, spares: usize) -> SeedConfig {
     }
 }
 
+/// As [`quiet`], and without an archive.
+pub(super) fn bare(seed: u64, members: usize, spares: usize) -> SeedConfig {
+    SeedConfig { archives: false, ..quiet(seed, members, spares) }
+}
+
 pub(super) struct Scenario {
     pub world: World,
 }
 
 pub fn put(key: &str) -> Op {
-    Op::Put(Put {
-        key: key.to_owned().into(),
-        value: "v".into(),
-        lease: LeaseId::NONE,
-        prev_kv: false,
-        ignore_value: false,
-        ignore_lease: false,
-    })
+    Op::Put(put_of(key, "v"))
+}
+
+pub(crate) fn put_of(key: &str, value: impl Into<Bytes>) -> Put {
+    Put { key: key.to_owned().into(), value: value.into(), ..Put::default() }
+}
+
+/// A value that cannot be compressed.
+pub(super) fn noise(bytes: usize, rng: &mut Rng) -> Bytes {
+    (0..bytes).map(|_| rng.below(256) as u8).collect()
 }
 
 /// The log position that a restored state gets.
@@ -112,6 +126,21 @@ impl Scenario {
         Scenario { world }
     }
 
+    /// Plays a script while only `law` is checked. An error of the script breaks that law.
+    pub(super) fn play(
+        law: &'static str,
+        options: &RunOptions,
+        config: SeedConfig,
+        script: impl FnOnce(&mut Scenario) -> Verdict,
+    ) -> Scenario {
+        let mut scenario =
+            Scenario::start(RunOptions { only: Some(law), ..options.clone() }, config);
+        if let Err(what) = script(&mut scenario) {
+            scenario.world.cx.broke(law, what);
+        }
+        scenario
+    }
+
     pub(super) fn run_for(&mut self, time: Duration) {
         let end = self.world.cx.now().after(time);
         while let Some(event) = self.world.cx.next_event(end) {
@@ -146,14 +175,71 @@ impl Scenario {
         }
     }
 
+    /// Passes a request directly to a member's edge, even if the member accepts no new connections.
+    pub(super) fn propose(&mut self, member: impl Into<Option<usize>>, op: Op) {
+        self.ask(member.into(), |edge, now, inbox| edge.propose(now, OWN_CALL, op, inbox));
+    }
+
+    pub(super) fn query(
+        &mut self,
+        member: impl Into<Option<usize>>,
+        query: Query,
+        arrival: Arrival,
+    ) {
+        let asked = CallQuery { call: OWN_CALL, query, by: Credential::None };
+        self.ask(member.into(), |edge, now, inbox| edge.take_query(now, asked, arrival, inbox));
+    }
+
+    pub(super) fn move_leader(&mut self, to: usize) {
+        self.query(self.leader(), Query::MoveLeader { to: member_id(to) }, Arrival::default());
+    }
+
+    pub(super) fn crash(&mut self, member: usize, power: bool, lasts: Duration) {
+        self.world.faults().crash(member, power, lasts);
+    }
+
+    /// Leaves a disk only this much free space.
+    pub(super) fn limit_disk(&mut self, member: usize, free_bytes: u64) {
+        self.world.faults().limit_disk(member, free_bytes);
+    }
+
+    /// Cuts all links of a member, and returns them.
+    pub(super) fn cut_off(&mut self, member: usize) -> Vec<(usize, usize)> {
+        let links = links_around(member, &self.world.cluster);
+        self.world.cluster.cut(&links);
+        links
+    }
+
+    /// The driver of a member that runs.
+    pub(super) fn driver(&self, member: usize) -> Option<&Driver> {
+        self.world.cluster[member].process.as_ref().map(|process| &process.driver)
+    }
+
+    pub(super) fn leads(&self, member: usize) -> bool {
+        self.world.cluster[member].status().is_some_and(|status| status.role == Role::Leader)
+    }
+
+    pub(super) fn leader(&self) -> Option<usize> {
+        (0..self.world.cluster.len()).find(|member| self.leads(*member))
+    }
+
+    /// The membership changes that were accepted after the first `seen` commands. Advances `seen`.
+    pub(super) fn changes_since(&self, seen: &mut usize) -> Vec<MemberChange> {
+        let steps = &self.world.cx.model().steps()[*seen..];
+        *seen += steps.len();
+        let changes = steps.iter().filter_map(|step| match &step.op {
+            Op::Member(change) if step.verdict.is_ok() => Some(change.clone()),
+            _ => None,
+        });
+        changes.collect()
+    }
+
     pub(super) fn write(&mut self, member: usize, key: &str) -> Verdict {
         self.repeat_until(member, &put(key), |scenario| scenario.has(member, key))
     }
 
     pub(super) fn has(&self, member: usize, key: &str) -> bool {
-        let process = self.world.cluster[member].process.as_ref();
-        process
-            .is_some_and(|process| process.driver.engine().snapshot().row(key.as_bytes()).is_some())
+        self.driver(member).is_some_and(|it| it.engine().snapshot().row(key.as_bytes()).is_some())
     }
 
     pub(super) fn know_births(&mut self, members: Range<usize>) -> Verdict {
@@ -191,9 +277,7 @@ impl Scenario {
                 let halt = &self.world.cluster[member].halt;
                 return Err(format!("m{member} does not carry out {op:?}; its end: {halt:?}"));
             }
-            self.ask(Some(member), |edge, now, inbox| {
-                edge.propose(now, OWN_CALL, op.clone(), inbox)
-            });
+            self.propose(member, op.clone());
             drop(self.wait(REPEAT, "", &is_done));
         }
         Ok(())

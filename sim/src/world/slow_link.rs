@@ -10,24 +10,20 @@
 use std::time::Duration;
 
 use holdfast_core::api::query::Query;
-use holdfast_core::api::request::{KeyRange, Op, Put, Range};
-use holdfast_core::api::status::Role;
-use holdfast_core::id::{LeaseId, Term};
+use holdfast_core::api::request::{KeyRange, Op, Range};
+use holdfast_core::id::Term;
 use holdfast_core::limits::Limits;
 use holdfast_core::node::input::Input;
-use holdfast_member::auth::Credential;
-use holdfast_member::edge::{Arrival, CallQuery};
+use holdfast_member::edge::Arrival;
 use holdfast_storage::engine::Sizes;
 
 use super::RunOptions;
 use super::report::Report;
-use super::scenario::{PATIENCE, Scenario, Verdict, quiet};
-use crate::cluster::slot::OWN_CALL;
+use super::scenario::{PATIENCE, Scenario, Verdict, bare, noise, put_of};
 use crate::config::{SeedConfig, StorageMix};
 use crate::faults::links_around;
 use crate::hardware::clock::Moment;
 use crate::hardware::network::Quality;
-use crate::laws::Seen;
 
 pub(super) const LAW: &str = "N1";
 const VOTERS: usize = 3;
@@ -72,18 +68,15 @@ struct Meter {
 
 pub(super) fn play(options: &RunOptions, report: &mut Report) {
     let case = CASES[(options.seed / 6 % CASES.len() as u64) as usize];
-    let drawn = quiet(options.seed, VOTERS, 0);
+    let drawn = bare(options.seed, VOTERS, 0);
     let mut limits = Limits { entry_bytes_max: MESSAGE_BYTES, ..Limits::default() };
     if case == Case::Snapshot {
         (limits.checkpoint_entries, limits.catchup_entries) = (20, 5);
     }
     let storage =
         StorageMix { chunk_bytes: MESSAGE_BYTES, sizes: Sizes::default(), ..drawn.storage };
-    let config = SeedConfig { archives: false, limits, storage, ..drawn };
-    let mut scenario = Scenario::start(RunOptions { only: Some(LAW), ..options.clone() }, config);
-    if let Err(what) = scenario.count_bytes(case) {
-        scenario.world.cx.broke(LAW, what);
-    }
+    let config = SeedConfig { limits, storage, ..drawn };
+    let scenario = Scenario::play(LAW, options, config, |it| it.count_bytes(case));
     scenario.finish(&format!("the run that counts bytes ({case:?})"), report);
 }
 
@@ -91,7 +84,7 @@ impl Scenario {
     fn count_bytes(&mut self, case: Case) -> Verdict {
         self.know_births(0..VOTERS)?;
         self.write(0, "before")?;
-        let (leader, _) = self.leader_and_term().ok_or("no member leads")?;
+        let leader = self.leader().ok_or("no member leads")?;
         let follower = (leader + 1) % VOTERS;
         match case {
             Case::Snapshot => self.catch_up_slowly(leader, follower, 0),
@@ -146,10 +139,7 @@ impl Scenario {
     }
 
     fn read_beside_a_full_disk(&mut self, leader: usize, follower: usize) -> Verdict {
-        let slot = &mut self.world.cluster[follower];
-        slot.disk.set_capacity(slot.disk.used());
-        slot.full = true;
-        self.world.cx.see(&Seen::Full { member: follower });
+        self.limit_disk(follower, 0);
         let last = self.put_many_values(leader, "missed", PUTS)?;
         if self.has(follower, &last) {
             return Err(format!("the disk of m{follower} has taken all puts"));
@@ -167,24 +157,20 @@ impl Scenario {
         let applied = driver.output.status.applied;
         driver.step(now, Input::CheckpointWanted);
         self.wait(PATIENCE, "a checkpoint", |scenario| {
-            let process = scenario.world.cluster[member].process.as_ref();
-            process.is_some_and(|process| process.driver.engine().checkpoint().0.at >= applied)
+            scenario.driver(member).is_some_and(|it| it.engine().checkpoint().0.at >= applied)
         })?;
-        self.world.faults().crash(member, false, Duration::from_millis(100));
+        self.crash(member, false, Duration::from_millis(100));
         self.wait(PATIENCE, "a start", |scenario| scenario.has(member, "before"))
     }
 
     fn leader_and_term(&self) -> Option<(usize, Term)> {
-        (0..VOTERS).find_map(|member| {
-            let status = self.world.cluster[member].status()?;
-            (status.role == Role::Leader).then_some((member, status.term))
-        })
+        let leader = self.leader()?;
+        Some((leader, self.world.cluster[leader].status()?.term))
     }
 
     /// Returns the links that were cut.
     fn cut_all_links_of(&mut self, member: usize) -> Vec<(usize, usize)> {
-        let links = links_around(member, &self.world.cluster);
-        self.world.cluster.cut(&links);
+        let links = self.cut_off(member);
         self.world.cluster.disconnect_all(member, &mut self.world.cx);
         links
     }
@@ -216,25 +202,14 @@ impl Scenario {
 
     /// Sends a put whose value cannot be compressed.
     fn propose_value(&mut self, member: usize, key: &str, bytes: usize) {
-        let rng = &mut self.world.cx.chance;
-        let put = Op::Put(Put {
-            key: key.to_owned().into(),
-            value: (0..bytes).map(|_| rng.below(256) as u8).collect(),
-            lease: LeaseId::NONE,
-            prev_kv: false,
-            ignore_value: false,
-            ignore_lease: false,
-        });
-        self.ask(Some(member), |edge, now, inbox| edge.propose(now, OWN_CALL, put, inbox));
+        let value = noise(bytes, &mut self.world.cx.chance);
+        self.propose(member, Op::Put(put_of(key, value)));
     }
 
     fn read_steadily(&mut self, member: usize, reads: u64, meter: &mut Meter) {
         for _ in 0..reads {
             let query = Query::Range(Range::of(KeyRange::from_wire("before".into(), "".into())));
-            let asked = CallQuery { call: OWN_CALL, query, by: Credential::None };
-            self.ask(Some(member), |edge, now, inbox| {
-                edge.take_query(now, asked, Arrival::default(), inbox);
-            });
+            self.query(member, query, Arrival::default());
             self.run_for(READ_PAUSE);
         }
         meter.reads += reads;

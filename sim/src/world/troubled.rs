@@ -30,22 +30,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_core::api::query::Query;
-use holdfast_core::api::request::{Op, Put};
-use holdfast_core::api::status::Role;
-use holdfast_core::id::LeaseId;
+use holdfast_core::api::request::Op;
 use holdfast_core::support::rng::Rng;
-use holdfast_member::auth::Credential;
-use holdfast_member::edge::{Arrival, CallQuery};
 use holdfast_net::http2::Http2Options;
 
 use super::RunOptions;
 use super::report::Report;
-use super::scenario::{PATIENCE, REPEAT, Scenario, Verdict, quiet};
+use super::scenario::{PATIENCE, REPEAT, Scenario, Verdict, bare, put_of};
 use crate::clients::go_client::GoClient;
 use crate::cluster::reception::Reception;
-use crate::cluster::slot::OWN_CALL;
 use crate::config::transport::TransportMix;
-use crate::config::{SeedConfig, VARIATION, member_id};
+use crate::config::{SeedConfig, VARIATION};
 use crate::hardware::clock::Moment;
 use trouble::Trouble;
 
@@ -97,24 +92,11 @@ fn config(seed: u64, members: usize, spares: usize) -> SeedConfig {
         ..mix
     });
     let edges = drawn.edges.into_iter().cycle().take(members + spares).collect();
-    let mut config =
-        SeedConfig { archives: false, transport, edges, ..quiet(seed, members, spares) };
+    let mut config = SeedConfig { transport, edges, ..bare(seed, members, spares) };
     config.limits.strict_reconfig_check = true;
     // Writers must not wait for checkpoints, because the laws limit the time of a call.
     config.limits.unsaved_bytes_max = config.limits.unsaved_bytes_max.max(16 << 20);
     config
-}
-
-fn put(key: &str, value: Bytes) -> Put {
-    let key = key.to_owned().into();
-    Put {
-        key,
-        value,
-        lease: LeaseId::NONE,
-        prev_kv: false,
-        ignore_value: false,
-        ignore_lease: false,
-    }
 }
 
 impl Run {
@@ -163,14 +145,6 @@ impl Run {
     /// The time that a troubled member gets to notice that, give up any leadership, and tell the leader.
     fn grace(&self) -> Duration {
         Duration::from_secs(1) + self.election_timeout() * 4
-    }
-
-    fn leads(&self, member: usize) -> bool {
-        self.scenario.world.cluster[member].status().is_some_and(|it| it.role == Role::Leader)
-    }
-
-    fn leader(&self) -> Option<usize> {
-        (0..self.scenario.world.cluster.len()).find(|member| self.leads(*member))
     }
 
     fn choose(&mut self, among: &[usize]) -> usize {
@@ -235,26 +209,13 @@ impl Run {
         }
     }
 
-    /// Passes a request directly to a member's edge, even if the member accepts no new connections.
-    fn propose(&mut self, member: usize, op: Op) {
-        self.scenario.ask(Some(member), |edge, now, inbox| edge.propose(now, OWN_CALL, op, inbox));
-    }
-
-    fn move_leader(&mut self, to: usize) {
-        let query = Query::MoveLeader { to: member_id(to) };
-        let asked = CallQuery { call: OWN_CALL, query, by: Credential::None };
-        self.scenario.ask(self.leader(), |edge, now, inbox| {
-            edge.take_query(now, asked, Arrival::default(), inbox);
-        });
-    }
-
     /// Puts a new key with an incompressible value. Returns whether the member applies the put
     /// within a short wait.
     fn try_put(&mut self, member: usize, bytes: usize) -> bool {
         self.written += 1;
         let key = format!("key/{:05}", self.written);
-        let value = (0..bytes).map(|_| self.rng.next() as u8).collect();
-        self.propose(member, Op::Put(put(&key, value)));
+        let value: Bytes = (0..bytes).map(|_| self.rng.next() as u8).collect();
+        self.scenario.propose(member, Op::Put(put_of(&key, value)));
         self.wait(REPEAT, |run| run.scenario.has(member, &key))
     }
 

@@ -28,9 +28,8 @@ use holdfast_core::store::{Fault, FaultKind, View};
 
 use super::RunOptions;
 use super::report::Report;
-use super::scenario::{PATIENCE, REPEAT, STEP, Scenario, Verdict, backup_of, quiet, restore_onto};
+use super::scenario::{PATIENCE, REPEAT, STEP, Scenario, Verdict, backup_of, bare, restore_onto};
 use crate::config::member_id;
-use crate::faults::links_around;
 use crate::hardware::disk::SimDisk;
 
 /// The longest time that an old copy may serve after its links work again. It includes a start and
@@ -64,12 +63,9 @@ fn play(
     report: &mut Report,
     script: fn(&mut Scenario, u64) -> Verdict,
 ) {
-    let mut swarm = quiet(options.seed, members, spares);
-    (swarm.archives, swarm.limits.strict_reconfig_check) = (false, false);
-    let mut scenario = Scenario::start(RunOptions { only: Some(law), ..options.clone() }, swarm);
-    if let Err(what) = script(&mut scenario, options.seed / 6) {
-        scenario.world.cx.broke(law, what);
-    }
+    let mut config = bare(options.seed, members, spares);
+    config.limits.strict_reconfig_check = false;
+    let scenario = Scenario::play(law, options, config, |it| script(it, options.seed / 6));
     report.counts.two_histories += 1;
     scenario.finish("the run with two histories", report);
 }
@@ -86,22 +82,20 @@ impl Scenario {
             _ => {}
         }
         self.write(0, "before the copy")?;
-        self.world.faults().crash(0, true, STEP);
+        self.crash(0, true, STEP);
         let copy = Arc::new(self.world.cluster[0].disk.copied(self.world.cx.chance.fork(1)));
         self.add_voter(0, 1)?;
         self.add_voter(0, 2)?;
         self.write(1, "grown")?;
         self.must_continue(0..3, "grown")?;
-        let links = links_around(0, &self.world.cluster);
-        self.world.cluster.cut(&links);
-        self.world.faults().crash(0, true, STEP);
+        let links = self.cut_off(0);
+        self.crash(0, true, STEP);
         self.world.cluster[0].disk = copy;
         let mut written = "has written nothing".to_owned();
         if self.world.cx.chance.chance(70) {
             self.write(0, "alone")?;
             self.run_for(REPEAT * 2);
-            let state =
-                self.world.cluster[0].process.as_ref().ok_or("m0 stops alone")?.driver.engine();
+            let state = self.driver(0).ok_or("m0 stops alone")?.engine();
             let row = state.row(b"alone").ok_or("m0 loses a key")?;
             written = format!("revisions {} to {}", row.created.0, row.modified.main.0);
         }
@@ -114,8 +108,7 @@ impl Scenario {
         }
         self.world.cluster.cut(&links);
         self.world.cluster[0].disk.crash();
-        if self.wait(REPEAT * 4, "", |scenario| scenario.world.cluster[0].process.is_some()).is_ok()
-        {
+        if self.wait(REPEAT * 4, "", |scenario| scenario.driver(0).is_some()).is_ok() {
             return Err("the old copy m0 starts again".to_owned());
         }
         self.write(1, "last")?;
@@ -131,13 +124,13 @@ impl Scenario {
         self.write(0, "good")?;
         let backup = self.backup(0)?;
         if how == 1 {
-            (0..all).for_each(|member| self.world.faults().crash(member, true, DOWN));
+            (0..all).for_each(|member| self.crash(member, true, DOWN));
             (0..all).for_each(|member| self.replace_data(member, Some(&backup)));
         }
         self.know_births(0..all)?;
         self.write(0, "broken")?;
         self.must_continue(0..all, "broken")?;
-        (0..all).for_each(|member| self.world.faults().crash(member, true, DOWN));
+        (0..all).for_each(|member| self.crash(member, true, DOWN));
         fresh.clone().for_each(|member| self.replace_data(member, (how != 2).then_some(&backup)));
         // A member that starts empty cannot rule out that it has lost data, until a majority knows
         // its birth (the random id of its data directory).
@@ -169,7 +162,7 @@ impl Scenario {
             }
         }
         // The operator follows the advice.
-        stale.clone().for_each(|member| self.world.faults().crash(member, true, DOWN));
+        stale.clone().for_each(|member| self.crash(member, true, DOWN));
         stale.for_each(|member| self.replace_data(member, (how != 2).then_some(&backup)));
         self.must_continue(0..all, "after")
     }
@@ -198,7 +191,7 @@ impl Scenario {
         }
         self.add_voter(0, 4)?;
         self.write(4, "new")?;
-        self.world.faults().crash(0, true, STEP);
+        self.crash(0, true, STEP);
         if !is_early {
             self.world.cluster.undo_cuts(&links);
         }
@@ -256,15 +249,15 @@ impl Scenario {
 
     pub(super) fn force(&mut self, member: usize) -> Verdict {
         self.world.cluster[member].forced = true;
-        self.world.faults().crash(member, true, STEP);
+        self.crash(member, true, STEP);
         self.write(member, "forced")?;
         self.world.cluster[member].forced = false;
         Ok(())
     }
 
     fn backup(&self, member: usize) -> Result<MemoryStore, String> {
-        let process = self.world.cluster[member].process.as_ref().ok_or("the member is down")?;
-        Ok(backup_of(&process.driver.engine().snapshot(), &self.world.cx.genesis))
+        let driver = self.driver(member).ok_or("the member is down")?;
+        Ok(backup_of(&driver.engine().snapshot(), &self.world.cx.genesis))
     }
 
     /// Gives a member that is down a new disk, restores a backup onto it, and starts the member

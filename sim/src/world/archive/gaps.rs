@@ -37,6 +37,7 @@ const SMALL_WAITING_BYTES: u64 = 64 << 10;
 /// failed snapshots.
 const NOTICED: Duration = Duration::from_secs(10);
 
+#[derive(Default)]
 pub(super) struct Losses {
     /// The most bytes of log that a member keeps for the archive.
     pub waiting_bytes: u64,
@@ -52,33 +53,22 @@ pub(super) struct Losses {
 }
 
 /// The fault that empties the archive, after all other faults.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 enum Emptying {
+    #[default]
     None,
     /// The archive will be emptied once it is complete, but not after this moment.
     Planned(Moment),
     /// The archive was emptied under the leader of this term. Some member may have counted a gap since.
-    Done {
-        when: Moment,
-        term: Term,
-        is_counted: bool,
-    },
+    Done { when: Moment, term: Term, is_counted: bool },
 }
 
 impl Losses {
     pub(super) fn new(mut rng: Rng) -> Losses {
-        Losses {
-            waiting_bytes: if rng.chance(20) { SMALL_WAITING_BYTES } else { PACE.waiting_bytes },
-            kept_after: BTreeMap::new(),
-            losing: BTreeSet::new(),
-            log_damages: BTreeMap::new(),
-            gaps: BTreeMap::new(),
-            emptying: if rng.chance(12) {
-                Emptying::Planned(Moment::NEVER)
-            } else {
-                Emptying::None
-            },
-        }
+        let waiting_bytes = if rng.chance(20) { SMALL_WAITING_BYTES } else { PACE.waiting_bytes };
+        let emptying =
+            if rng.chance(12) { Emptying::Planned(Moment::NEVER) } else { Emptying::None };
+        Losses { waiting_bytes, emptying, ..Losses::default() }
     }
 }
 

@@ -20,14 +20,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_archive::inventory::{Plan, Target};
-use holdfast_core::id::{Position, Revision};
-use holdfast_core::mvcc::memory_store::MemoryStore;
+use holdfast_core::id::Revision;
 use holdfast_core::store::View;
-use holdfast_member::restore::replay::{Logs, Until};
-use holdfast_member::restore::{NewState, take_base};
+use holdfast_member::restore::replay::Until;
 
-use super::{Objects, PACE, catalog, log_object};
+use super::restore::replay;
+use super::{Objects, PACE, catalog};
 use crate::hardware::disk::SimDisk;
+use crate::model::Model;
 use crate::world::RunOptions;
 use crate::world::report::Report;
 use crate::world::scenario::{PATIENCE, STEP, Scenario, Verdict, quiet};
@@ -148,7 +148,7 @@ impl Operator {
     fn maybe_restart(&mut self, percent: u64) {
         if self.draw(100) < percent {
             for member in 0..self.scenario.world.cluster.len() {
-                self.scenario.world.faults().crash(member, true, STEP);
+                self.scenario.crash(member, true, STEP);
             }
         }
     }
@@ -202,14 +202,8 @@ impl Operator {
 
     fn restore(&self, objects: &Objects, plan: &Plan, until: Until) -> Result<Keys, String> {
         self.compared.set(self.compared.get() + 1);
-        let (base, at) = (objects[&plan.base.name.to_string()].1.to_vec(), Position::new(1, 1));
-        let new_state = NewState { at, members: &[], removed: &[], bump: None };
-        let mut store = MemoryStore::default();
-        let (_, state) = take_base(&base, &new_state, &mut store, &mut |_, _| ())?;
-        let logs = Logs { segment: &|log| log_object(objects, log), plan, until };
         let limits = &self.scenario.world.cx.config.limits;
-        logs.replay((limits, at, true), &state, &mut store, &mut |_, _| ())
-            .map_err(|error| error.to_string())?;
+        let store = replay(objects, plan, until, &Model::default(), limits)?;
         Ok((1..=self.written)
             .filter(|key| store.row(key.to_string().as_bytes()).is_some())
             .collect())

@@ -13,9 +13,8 @@ use std::time::Duration;
 use holdfast_storage::disk::Disk;
 
 use super::{CONFIRMED, MEMBERS, range_from};
-use crate::config::SeedConfig;
 use crate::hardware::disk::damage::Damage;
-use crate::world::scenario::{Scenario, Verdict, quiet};
+use crate::world::scenario::{Scenario, Verdict, bare};
 
 const KEYS: [&str; 4] = ["first entry", "second entry", "third entry", "fourth entry"];
 
@@ -44,7 +43,7 @@ impl Scenario {
 }
 
 fn run(case: u64) -> Verdict {
-    let mut config = SeedConfig { archives: false, ..quiet(case, MEMBERS, 0) };
+    let mut config = bare(case, MEMBERS, 0);
     // Avoids checkpoints, because they would hold another copy of the entries' data.
     (config.limits.checkpoint_entries, config.limits.checkpoint_bytes) = (1 << 20, 1 << 30);
     config.limits.unsaved_bytes_max = 1 << 30;
@@ -53,11 +52,7 @@ fn run(case: u64) -> Verdict {
     KEYS.iter().try_for_each(|key| scenario.write(0, key))?;
     scenario.run_for(CONFIRMED);
     for member in 0..MEMBERS {
-        scenario.world.faults().crash(
-            member,
-            false,
-            Duration::from_millis(100 + 300 * member as u64),
-        );
+        scenario.crash(member, false, Duration::from_millis(100 + 300 * member as u64));
         let damaged = KEYS.iter().enumerate().filter(|(entry, _)| is_damaged(case, member, *entry));
         damaged.for_each(|(_, key)| scenario.damage_entry(member, key));
     }

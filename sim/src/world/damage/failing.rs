@@ -6,38 +6,35 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_core::api::status::{Role, Status};
+use holdfast_core::api::status::Status;
 use holdfast_core::id::Position;
 use holdfast_core::support::rng::Rng;
 use holdfast_storage::disk::Disk;
 
 use super::MEMBERS;
 use crate::config::SeedConfig;
-use crate::faults::links_around;
 use crate::faults::schedule::Failure;
 use crate::hardware::disk::damage::Damage;
 use crate::laws::Seen;
-use crate::world::scenario::{PATIENCE, Scenario, quiet};
+use crate::world::scenario::{PATIENCE, Scenario, bare};
 
 impl Scenario {
     fn led(seed: u64) -> (Scenario, usize) {
-        Scenario::led_with(SeedConfig { archives: false, ..quiet(seed, MEMBERS, 0) })
+        Scenario::led_with(bare(seed, MEMBERS, 0))
     }
 
     pub(super) fn led_with(config: SeedConfig) -> (Scenario, usize) {
-        let mut scenario = Scenario::with_damage(config);
-        scenario.know_births(0..MEMBERS).expect("the cluster starts");
-        let leads = |member: &usize| scenario.status(*member).role == Role::Leader;
-        let leader = (0..MEMBERS).find(leads).expect("one leads");
+        let scenario = Scenario::founded(config);
+        let leader = scenario.leader().expect("one leads");
         (scenario, leader)
     }
 
     pub(super) fn status(&self, member: usize) -> Status {
-        self.world.cluster[member].process.as_ref().expect("it runs").driver.output.status
+        self.driver(member).expect("it runs").output.status
     }
 
     fn tail(&self, member: usize) -> Option<Position> {
-        self.world.cluster[member].process.as_ref()?.driver.node().virtual_tail()
+        self.driver(member)?.node().virtual_tail()
     }
 
     /// Stops at the first event after which `is_done` holds.
@@ -53,23 +50,19 @@ impl Scenario {
 /// The disk loses the batch that records that the log continues after the snapshot.
 #[test]
 fn a_member_starts_if_its_disk_has_faked_a_flush_of_the_log_for_a_snapshot() {
-    let mut config = SeedConfig { archives: false, ..quiet(2, MEMBERS, 0) };
+    let mut config = bare(2, MEMBERS, 0);
     (config.limits.checkpoint_entries, config.limits.catchup_entries) = (20, 5);
     let (mut scenario, leader) = Scenario::led_with(config);
     let member = (leader + 1) % MEMBERS;
-    scenario.world.faults().crash(member, false, Duration::from_secs(5));
+    scenario.crash(member, false, Duration::from_secs(5));
     scenario.write_some(150, &mut Rng::new(2)).expect("no law is broken");
-    let is_installing = |scenario: &Scenario| {
-        let process = scenario.world.cluster[member].process.as_ref();
-        process.is_some_and(|process| process.driver.node().is_installing())
-    };
-    scenario.run_until(is_installing);
+    scenario.run_until(|it| it.driver(member).is_some_and(|it| it.node().is_installing()));
     scenario.world.cluster[member].disk.set_failure(Some(Failure::FakedFlush));
     scenario.run_until(|scenario| scenario.world.cx.counts.snapshots > 0);
 
     assert!(scenario.world.cluster[member].disk.has_faked_flush());
     scenario.world.cluster[member].disk.admit_faked_flush();
-    scenario.world.faults().crash(member, true, Duration::from_millis(50));
+    scenario.crash(member, true, Duration::from_millis(50));
     scenario.must_heal().expect("the member starts");
     assert_eq!(scenario.world.cluster[member].failures, 0);
 }
@@ -99,17 +92,15 @@ fn a_member_remembers_across_a_restart_which_lost_entries_its_leader_has_named()
     let (member, pause) = ((leader + 1) % MEMBERS, Duration::from_millis(20));
     let copy = Arc::new(scenario.world.cluster[member].disk.copied(Rng::new(1)));
     scenario.write_some(200, &mut Rng::new(2)).expect("no law is broken");
-    scenario.world.faults().crash(member, true, pause);
+    scenario.crash(member, true, pause);
     scenario.world.cluster[member].disk = copy;
     scenario.world.cx.see(&Seen::Restored { member });
     scenario.run_until(|scenario| scenario.tail(member).is_some());
 
-    let (tail, world) = (scenario.tail(member), &mut scenario.world);
-    let cuts = links_around(member, &world.cluster);
-    world.cluster.cut(&cuts);
-    world.cluster.disconnect_all(member, &mut world.cx);
+    let (tail, cuts) = (scenario.tail(member), scenario.cut_off(member));
+    scenario.world.cluster.disconnect_all(member, &mut scenario.world.cx);
     scenario.run_for(Duration::from_secs(1));
-    scenario.world.faults().crash(member, true, pause);
+    scenario.crash(member, true, pause);
     scenario.run_for(Duration::from_secs(1));
     assert_eq!(scenario.tail(member), tail);
 
@@ -126,7 +117,7 @@ fn a_lost_end_of_the_log_is_repaired_under_a_leader_of_an_older_release() {
     let (member, term) = ((leader + 1) % MEMBERS, scenario.status(leader).term);
     (0..MEMBERS).for_each(|one| scenario.world.cluster[one].withholds_repairs = true);
     scenario.write(leader, "before").expect("is written");
-    scenario.world.faults().crash(member, false, Duration::from_millis(20));
+    scenario.crash(member, false, Duration::from_millis(20));
     scenario.damage_all(member, ".seg", Damage::Deleted);
     scenario.run_until(|scenario| scenario.tail(member).is_some());
 
@@ -137,10 +128,9 @@ fn a_lost_end_of_the_log_is_repaired_under_a_leader_of_an_older_release() {
 
 #[test]
 fn a_running_member_replaces_the_removed_files_of_its_state() {
-    let mut config = SeedConfig { archives: false, ..quiet(4, MEMBERS, 0) };
+    let mut config = bare(4, MEMBERS, 0);
     config.limits.scrub_interval = None;
-    let mut scenario = Scenario::with_damage(config);
-    scenario.know_births(0..MEMBERS).expect("the cluster starts");
+    let mut scenario = Scenario::founded(config);
     scenario.write_some(200, &mut Rng::new(4)).expect("no law is broken");
     scenario.run_for(Duration::from_secs(1));
     let disk = scenario.world.cluster[0].disk.clone();
@@ -169,7 +159,6 @@ fn a_member_without_its_state_refuses_a_peer_that_has_lost_its_disk() {
     world.faults().lose_disk(wiped, Duration::from_millis(20));
     scenario.damage_all(damaged, ".pages", Damage::Deleted);
     scenario.run_for(Duration::from_secs(10));
-    let process = scenario.world.cluster[damaged].process.as_ref().expect("it runs");
-    assert!(process.driver.node().lacks_state());
+    assert!(scenario.driver(damaged).expect("it runs").node().lacks_state());
     scenario.laws_hold().expect("law R12 holds");
 }

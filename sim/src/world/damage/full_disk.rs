@@ -10,16 +10,11 @@
 
 use std::time::Duration;
 
-use holdfast_core::api::request::{Op, Put};
-use holdfast_core::api::status::Role;
-use holdfast_core::id::LeaseId;
+use holdfast_core::api::request::Op;
 
 use super::RunOptions;
 use super::report::Report;
-use super::scenario::{PATIENCE, Scenario, Verdict, quiet};
-use crate::cluster::slot::OWN_CALL;
-use crate::config::SeedConfig;
-use crate::laws::Seen;
+use super::scenario::{PATIENCE, Scenario, Verdict, bare, noise, put_of};
 
 pub(super) const LAW: &str = "O7";
 const VOTERS: usize = 3;
@@ -29,11 +24,8 @@ const PUTS: usize = 64;
 const VALUE_BYTES: usize = 16 << 10;
 
 pub(super) fn play(options: &RunOptions, report: &mut Report) {
-    let config = SeedConfig { archives: false, ..quiet(options.seed, VOTERS, 1) };
-    let mut scenario = Scenario::start(RunOptions { only: Some(LAW), ..options.clone() }, config);
-    if let Err(what) = scenario.go_on_beside_a_full_disk(options.seed / 12 % 3) {
-        scenario.world.cx.broke(LAW, what);
-    }
+    let script = |it: &mut Scenario| it.go_on_beside_a_full_disk(options.seed / 12 % 3);
+    let scenario = Scenario::play(LAW, options, bare(options.seed, VOTERS, 1), script);
     scenario.finish("the run with one full disk", report);
 }
 
@@ -41,20 +33,13 @@ impl Scenario {
     fn go_on_beside_a_full_disk(&mut self, variant: u64) -> Verdict {
         self.know_births(0..VOTERS)?;
         self.write(0, "before")?;
-        let leads = |member: &usize| {
-            let process = self.world.cluster[*member].process.as_ref();
-            process.is_some_and(|process| process.driver.output.status.role == Role::Leader)
-        };
-        let leader = (0..VOTERS).find(leads).unwrap_or(0);
+        let leader = self.leader().unwrap_or(0);
         let (writer, follower) = ((leader + 1) % VOTERS, (leader + 2) % VOTERS);
         let full = [follower, leader, VOTERS][variant as usize];
         if full == VOTERS {
             self.add_learner(leader, full)?;
         }
-        let slot = &mut self.world.cluster[full];
-        slot.disk.set_capacity(slot.disk.used());
-        slot.full = true;
-        self.world.cx.see(&Seen::Full { member: full });
+        self.limit_disk(full, 0);
 
         (0..PUTS).try_for_each(|number| self.put_once(writer, &format!("beside/{number}")))?;
         // A member that gets no answer from its leader raises the alarm only after some time.
@@ -73,15 +58,7 @@ impl Scenario {
     /// Sends one put with a value that cannot be compressed, and waits until `member` has applied it.
     pub(super) fn put_once(&mut self, member: usize, key: &str) -> Verdict {
         let mut rng = self.world.cx.chance.fork(self.world.cx.log().len() as u64);
-        let put = Op::Put(Put {
-            key: key.to_owned().into(),
-            value: (0..VALUE_BYTES).map(|_| rng.below(256) as u8).collect(),
-            lease: LeaseId::NONE,
-            prev_kv: false,
-            ignore_value: false,
-            ignore_lease: false,
-        });
-        self.ask(Some(member), |edge, now, inbox| edge.propose(now, OWN_CALL, put, inbox));
+        self.propose(member, Op::Put(put_of(key, noise(VALUE_BYTES, &mut rng))));
         self.wait(PATIENCE, "", |scenario| scenario.has(member, key)).map_err(|_| {
             let alarms = self.world.cx.model().alarms();
             format!("m{member} has room, and does not take the put of {key}; alarms: {alarms:?}")

@@ -13,12 +13,10 @@ use holdfast_core::api::status::Role;
 use holdfast_core::support::rng::Rng;
 
 use super::{MEMBERS, SCRUB_INTERVAL};
-use crate::cluster::slot::OWN_CALL;
-use crate::config::{SeedConfig, member_id};
-use crate::faults::links_around;
+use crate::config::member_id;
 use crate::hardware::disk::Overwrites;
 use crate::hardware::disk::damage::Damage;
-use crate::world::scenario::{PATIENCE, Scenario, put, quiet};
+use crate::world::scenario::{PATIENCE, Scenario, bare, put, put_of, quiet};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -33,18 +31,15 @@ impl Scenario {
 
 #[test]
 fn two_voters_go_on_if_one_loses_its_log_during_a_change_of_the_members() {
-    let mut scenario = Scenario::with_damage(SeedConfig { archives: false, ..quiet(6, 2, 1) });
-    scenario.know_births(0..2).expect("the cluster starts");
+    let mut scenario = Scenario::founded(bare(6, 2, 1));
     scenario.run_for(SECOND * 6);
     let leader = usize::from(scenario.status(1).role == Role::Leader);
     let (member, peer_urls) = (1 - leader, vec!["http://m2:2380".to_owned()]);
-    let cuts = links_around(member, &scenario.world.cluster);
-    scenario.world.cluster.cut(&cuts);
+    let cuts = scenario.cut_off(member);
     let add = MemberChange::Add { id: member_id(2), peer_urls, is_learner: true, learners_max: 1 };
-    scenario
-        .ask(Some(leader), |edge, now, inbox| edge.propose(now, OWN_CALL, Op::Member(add), inbox));
+    scenario.propose(leader, Op::Member(add));
     scenario.run_for(SECOND / 10);
-    scenario.world.faults().crash(member, false, SECOND * 5);
+    scenario.crash(member, false, SECOND * 5);
     scenario.damage_all(member, ".seg", Damage::Deleted);
     scenario.world.cluster.undo_cuts(&cuts);
 
@@ -63,18 +58,16 @@ fn a_member_that_is_being_removed_does_not_count_in_the_quorum_of_later_commands
     let (stays, leaves) = ((leader + 1) % MEMBERS, (leader + 2) % MEMBERS);
     let next = scenario.world.cx.log().last().expect("there is a leader").at.index.next();
     let propose = |scenario: &mut Scenario, op| {
-        scenario.ask(Some(leader), |edge, now, inbox| edge.propose(now, OWN_CALL, op, inbox));
+        scenario.propose(leader, op);
         scenario.run_for(Duration::from_micros(50));
     };
     propose(&mut scenario, Op::Member(MemberChange::Remove { id: member_id(leaves) }));
     let is_in_log = (0..100).any(|_| {
         scenario.run_for(Duration::from_micros(10));
-        let process = scenario.world.cluster[leader].process.as_ref().expect("it runs");
-        process.driver.node().log_entry(next).is_some()
+        scenario.driver(leader).expect("it runs").node().log_entry(next).is_some()
     });
     assert!(is_in_log, "the change is in the log");
-    let cuts = links_around(stays, &scenario.world.cluster);
-    scenario.world.cluster.cut(&cuts);
+    let cuts = scenario.cut_off(stays);
     propose(&mut scenario, put("behind"));
 
     scenario.run_for(SECOND / 2);
@@ -87,15 +80,14 @@ fn a_member_that_is_being_removed_does_not_count_in_the_quorum_of_later_commands
 
 #[test]
 fn a_forced_member_does_not_wait_for_the_peers_that_it_has_removed() {
-    let mut config = SeedConfig { archives: false, ..quiet(7, MEMBERS, 0) };
+    let mut config = bare(7, MEMBERS, 0);
     (config.limits.checkpoint_entries, config.limits.checkpoint_bytes) = (1 << 20, 1 << 30);
-    let mut scenario = Scenario::with_damage(config);
-    scenario.know_births(0..MEMBERS).expect("the cluster starts");
-    (1..MEMBERS).for_each(|member| scenario.world.faults().crash(member, true, PATIENCE * 9));
+    let mut scenario = Scenario::founded(config);
+    (1..MEMBERS).for_each(|member| scenario.crash(member, true, PATIENCE * 9));
     scenario.force(0).expect("it goes on alone");
     scenario.run_for(SECOND * 2);
 
-    scenario.world.faults().crash(0, false, SECOND / 10);
+    scenario.crash(0, false, SECOND / 10);
     scenario.damage_all(0, ".pages", Damage::Deleted);
     scenario.run_for(SECOND);
     assert!(scenario.world.cluster[0].process.is_none(), "a refused start names the way out");
@@ -105,19 +97,18 @@ fn a_forced_member_does_not_wait_for_the_peers_that_it_has_removed() {
 #[test]
 fn a_member_that_is_alone_again_waits_for_no_peer() {
     let waits = |is_forced: bool| {
-        let mut config = SeedConfig { archives: false, ..quiet(7, 1, 1) };
+        let mut config = bare(7, 1, 1);
         (config.limits.checkpoint_entries, config.limits.checkpoint_bytes) = (1 << 20, 1 << 30);
         (config.limits.apply_slice_keys, config.limits.apply_slice_bytes) = (4096, 1 << 20);
         config.limits.ageing_period = PATIENCE;
-        let mut scenario = Scenario::with_damage(config);
-        scenario.know_births(0..1).expect("it starts");
+        let mut scenario = Scenario::founded(config);
         if is_forced {
             scenario.force(0).expect("it goes on alone");
         } else {
             let (id, peer_urls) = (member_id(1), vec!["http://m1:2380".to_owned()]);
             let add = MemberChange::Add { id, peer_urls, is_learner: true, learners_max: 1 };
             for op in [add, MemberChange::Remove { id }].map(Op::Member) {
-                scenario.ask(Some(0), |edge, now, inbox| edge.propose(now, OWN_CALL, op, inbox));
+                scenario.propose(0, op);
             }
         }
         scenario.run_for(SECOND * 2);
@@ -127,7 +118,7 @@ fn a_member_that_is_alone_again_waits_for_no_peer() {
         }
         scenario.run_for(SECOND * 2);
 
-        scenario.world.faults().crash(0, false, SECOND / 10);
+        scenario.crash(0, false, SECOND / 10);
         scenario.damage_entry(0, "damaged entry");
         scenario.run_for(SECOND);
         scenario.world.cluster[0].process.is_some()
@@ -137,14 +128,14 @@ fn a_member_that_is_alone_again_waits_for_no_peer() {
 
 #[test]
 fn a_damaged_leader_tries_another_successor_if_the_first_one_refuses() {
-    let mut config = SeedConfig { archives: false, ..quiet(8, MEMBERS, 0) };
+    let mut config = bare(8, MEMBERS, 0);
     (config.limits.scrub_interval, config.limits.checkpoint_entries) = (Some(SCRUB_INTERVAL), 50);
     let (mut scenario, leader) = Scenario::led_with(config);
     scenario.write_some(200, &mut Rng::new(8)).expect("no law is broken");
     let followers: Vec<usize> = (0..MEMBERS).filter(|member| *member != leader).collect();
     (0..MEMBERS).for_each(|one| scenario.world.cluster[one].withholds_repairs = true);
     // Of two equal followers, a leader prefers the higher id.
-    scenario.world.faults().crash(followers[1], false, SECOND / 10);
+    scenario.crash(followers[1], false, SECOND / 10);
     scenario.damage_all(followers[1], ".pages", Damage::Deleted);
     scenario.run_for(SECOND * 2);
 
@@ -156,26 +147,25 @@ fn a_damaged_leader_tries_another_successor_if_the_first_one_refuses() {
 /// Each attempt compares the undamaged keys again, which takes several turns.
 #[test]
 fn a_long_compare_that_needs_a_reclaimed_value_falls_back_to_a_snapshot() {
-    let mut config = SeedConfig { archives: false, ..quiet(12, MEMBERS, 0) };
+    let mut config = bare(12, MEMBERS, 0);
     (config.limits.apply_slice_keys, config.limits.checkpoint_entries) = (1, 20);
     (config.limits.catchup_entries, config.limits.garbage_bytes) = (10_000, 1);
     let (mut scenario, leader) = Scenario::led_with(config);
     let member = (leader + 1) % MEMBERS;
     let propose = |scenario: &mut Scenario, op| {
-        scenario.ask(Some(leader), |edge, now, inbox| edge.propose(now, OWN_CALL, op, inbox));
+        scenario.propose(leader, op);
         scenario.run_for(SECOND / 20);
     };
     propose(&mut scenario, put("k/old"));
     (0..60).for_each(|_| propose(&mut scenario, put("filler")));
-    scenario.world.faults().crash(member, false, SECOND * 30);
+    scenario.crash(member, false, SECOND * 30);
     scenario.damage_all(member, ".values", Damage::Bit);
 
     (0..5).for_each(|nth| propose(&mut scenario, put(&format!("k/{nth}"))));
     let keys = KeyRange::from_wire("k/".into(), "k0".into());
     let (result, target) = (CompareResult::NotEqual, CompareTarget::Value("other".into()));
     let compares = vec![Compare { keys, result, target }];
-    let Op::Put(write) = put("compared") else { unreachable!("it is a put") };
-    let success = vec![TxnOp::Put(write)];
+    let success = vec![TxnOp::Put(put_of("compared", "v"))];
     propose(&mut scenario, Op::Txn(Txn { compares, success, failure: Vec::new() }));
     propose(&mut scenario, put("k/old"));
     let revision = scenario.world.cx.model().revision();
@@ -189,7 +179,7 @@ fn a_long_compare_that_needs_a_reclaimed_value_falls_back_to_a_snapshot() {
 
 #[test]
 fn a_member_without_room_for_a_snapshot_drops_the_log_that_its_checkpoint_includes() {
-    let mut config = SeedConfig { archives: false, ..quiet(13, MEMBERS, 0) };
+    let mut config = bare(13, MEMBERS, 0);
     (config.limits.checkpoint_entries, config.limits.catchup_entries) = (20, 10_000);
     config.storage.segment_bytes = 64 << 10;
     config.storage.overwrites = Overwrites::InPlace;
@@ -197,7 +187,7 @@ fn a_member_without_room_for_a_snapshot_drops_the_log_that_its_checkpoint_includ
     let member = (leader + 1) % MEMBERS;
     (0..40).for_each(|key| scenario.put_once(leader, &key.to_string()).expect("is written"));
     scenario.run_for(SECOND * 2);
-    scenario.world.faults().crash(member, false, SECOND / 10);
+    scenario.crash(member, false, SECOND / 10);
     scenario.damage_all(member, ".pages", Damage::Deleted);
     let disk = scenario.world.cluster[member].disk.clone();
     let bytes_of = |end: &str| -> u64 {
@@ -215,10 +205,9 @@ fn a_member_without_room_for_a_snapshot_drops_the_log_that_its_checkpoint_includ
 
 #[test]
 fn a_removed_key_index_is_written_anew_without_the_scrubber() {
-    let mut config = SeedConfig { archives: false, ..quiet(9, 1, 0) };
+    let mut config = bare(9, 1, 0);
     config.limits.scrub_bytes_per_second = 1;
-    let mut scenario = Scenario::with_damage(config);
-    scenario.know_births(0..1).expect("it starts");
+    let mut scenario = Scenario::founded(config);
     (0..120).for_each(|key| scenario.write(0, &key.to_string()).expect("is written"));
     scenario.run_for(SECOND);
     scenario.damage_all(0, ".pages", Damage::Deleted);
@@ -228,11 +217,11 @@ fn a_removed_key_index_is_written_anew_without_the_scrubber() {
 
 #[test]
 fn a_start_without_the_witness_file_survives_a_power_failure_at_each_step() {
-    let mut scenario = Scenario::with_damage(SeedConfig { archives: false, ..quiet(10, 1, 0) });
+    let mut scenario = Scenario::with_damage(bare(10, 1, 0));
     for step in 1..80 {
         scenario.write(0, &step.to_string()).expect("the member has started");
         scenario.run_for(SECOND * 2);
-        scenario.world.faults().crash(0, true, SECOND / 10);
+        scenario.crash(0, true, SECOND / 10);
         scenario.damage_all(0, "end", Damage::Deleted);
         scenario.world.cluster[0].disk.cut_after(step);
     }
@@ -244,10 +233,10 @@ fn a_start_without_the_witness_file_survives_a_power_failure_at_each_step() {
 #[test]
 fn a_start_without_the_witness_file_uses_the_reserved_space_or_waits_for_room() {
     for lost in [&["end"][..], &["end", "reserve"]] {
-        let mut scenario = Scenario::with_damage(SeedConfig { archives: false, ..quiet(12, 1, 0) });
+        let mut scenario = Scenario::with_damage(bare(12, 1, 0));
         scenario.write(0, "before").expect("the member has started");
         scenario.run_for(SECOND * 2);
-        scenario.world.faults().crash(0, true, SECOND / 10);
+        scenario.crash(0, true, SECOND / 10);
         lost.iter().for_each(|end| scenario.damage_all(0, end, Damage::Deleted));
         let slot = &mut scenario.world.cluster[0];
         slot.disk.close_files();

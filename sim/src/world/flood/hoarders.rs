@@ -22,7 +22,7 @@ use crate::config::transport::TransportMix;
 use crate::hardware::pipe::{Pipe, Socket};
 use crate::world::RunOptions;
 use crate::world::report::Report;
-use crate::world::scenario::{Scenario, Verdict, quiet};
+use crate::world::scenario::{Scenario, Verdict, bare};
 
 pub(in crate::world) const LAW: &str = "H4";
 
@@ -51,11 +51,8 @@ pub(in crate::world) fn play(options: &RunOptions, report: &mut Report) {
         options: Http2Options::default(),
         ..mix
     });
-    let config = SeedConfig { archives: false, transport, ..quiet(options.seed, 1, 0) };
-    let mut scenario = Scenario::start(RunOptions { only: Some(LAW), ..options.clone() }, config);
-    if let Err(what) = scenario.hoard() {
-        scenario.world.cx.broke(LAW, what);
-    }
+    let config = SeedConfig { transport, ..bare(options.seed, 1, 0) };
+    let scenario = Scenario::play(LAW, options, config, Scenario::hoard);
     scenario.finish("the run with incomplete requests", report);
 }
 

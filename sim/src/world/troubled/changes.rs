@@ -115,7 +115,7 @@ impl Operator<'_> {
         let (at, target) = (self.run.choose(&voters), self.run.choose(&members));
         let spare = self.run.scenario.world.cluster.spare(&self.run.scenario.world.cx);
         let change = match (self.run.rng.below(10), spare) {
-            (0 | 1, _) => return self.run.move_leader(target),
+            (0 | 1, _) => return self.run.scenario.move_leader(target),
             (2..=4, _) if !learners.is_empty() => {
                 MemberChange::Promote { id: member_id(self.run.choose(&learners)) }
             }
@@ -127,7 +127,7 @@ impl Operator<'_> {
             _ => MemberChange::Remove { id: member_id(target) },
         };
         self.run.scenario.world.cx.say(|| format!("the operator asks m{at}: {change}"));
-        self.run.propose(at, Op::Member(change));
+        self.run.scenario.propose(at, Op::Member(change));
     }
 
     /// Requires that the operator can remove each troubled member (law 4).
@@ -141,7 +141,9 @@ impl Operator<'_> {
                 return Err(format!("m{member} cannot be removed from {:?}", self.listed));
             }
             let at = self.run.choose(&self.healthy_voters());
-            self.run.propose(at, Op::Member(MemberChange::Remove { id: member_id(member) }));
+            self.run
+                .scenario
+                .propose(at, Op::Member(MemberChange::Remove { id: member_id(member) }));
             self.watch(self.run.election_timeout())?;
         }
         self.run.must_put(self.healthy_voters()[0], 1)
@@ -153,16 +155,12 @@ impl Operator<'_> {
         let end = self.run.now().after(time);
         while self.run.now() < end {
             self.run.step();
-            if let Some(member) = self.run.troubled.keys().find(|it| self.run.leads(**it)) {
+            if let Some(member) = self.run.troubled.keys().find(|it| self.run.scenario.leads(**it))
+            {
                 return Err(format!("the troubled m{member} leads"));
             }
-            let steps = &self.run.scenario.world.cx.model().steps()[self.judged..];
-            self.judged += steps.len();
-            let changes = steps.iter().filter_map(|step| match &step.op {
-                Op::Member(change) if step.verdict.is_ok() => Some(change.clone()),
-                _ => None,
-            });
-            Vec::from_iter(changes).iter().try_for_each(|change| self.verdict_on(change))?;
+            let changes = self.run.scenario.changes_since(&mut self.judged);
+            changes.iter().try_for_each(|change| self.verdict_on(change))?;
         }
         Ok(())
     }

@@ -20,11 +20,11 @@ use holdfast_core::api::request::{KeyRange, Range};
 use holdfast_core::support::rng::Rng;
 
 use super::trouble::Trouble;
-use super::{BALLAST_BYTES, Run, config, put};
+use super::{BALLAST_BYTES, Run, config};
 use crate::clients::go_client::Finished;
 use crate::hardware::clock::Moment;
 use crate::world::RunOptions;
-use crate::world::scenario::{PATIENCE, Verdict};
+use crate::world::scenario::{PATIENCE, Verdict, put_of};
 
 pub(super) const CALLS: &str = "C1";
 pub(super) const WATCHES: &str = "C2";
@@ -62,7 +62,7 @@ impl Load<'_> {
         self.work(self.run.grace() + PROMPT + Duration::from_secs(1));
         if self.run.rng.chance(50) {
             let heir = self.run.choose(&healthy);
-            self.run.move_leader(heir);
+            self.run.scenario.move_leader(heir);
             self.work(PROMPT);
         }
         let troubled = self.run.troubled.clone();
@@ -98,7 +98,8 @@ impl Load<'_> {
         let run = &mut *self.run;
         let (mut healthy, mut victims) = (Vec::from_iter(0..voters), Vec::new());
         for _ in 0..run.rng.between(1, voters as u64 / 2) {
-            let leader = run.leader().filter(|it| healthy.contains(it) && run.rng.chance(35));
+            let leader =
+                run.scenario.leader().filter(|it| healthy.contains(it) && run.rng.chance(35));
             let victim = leader.unwrap_or_else(|| run.choose(&healthy));
             healthy.retain(|member| *member != victim);
             victims.push(victim);
@@ -120,7 +121,7 @@ impl Load<'_> {
             let (now, rng) = (self.run.now(), &mut self.run.rng);
             let bytes = if rng.chance(5) { BALLAST_BYTES } else { 8 };
             let query = match rng.chance(50) {
-                true => Query::Write(Write::Put(put(KEY, vec![7; bytes].into()))),
+                true => Query::Write(Write::Put(put_of(KEY, vec![7; bytes]))),
                 false => Query::Range(Range::of(KeyRange::single(KEY))),
             };
             let client = rng.below(2) as usize;

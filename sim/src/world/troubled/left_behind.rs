@@ -13,9 +13,9 @@ use holdfast_core::api::query::{Query, Write};
 use holdfast_core::api::request::{DeleteRange, KeyRange, Op};
 use holdfast_core::support::rng::Rng;
 
-use super::{BALLAST_BYTES, Run, config, put};
+use super::{BALLAST_BYTES, Run, config};
 use crate::world::RunOptions;
-use crate::world::scenario::{PATIENCE, REPEAT, Verdict};
+use crate::world::scenario::{PATIENCE, REPEAT, Verdict, put_of};
 
 pub(super) const LAW: &str = "C5";
 
@@ -40,7 +40,7 @@ pub(super) fn play(options: &RunOptions, rng: Rng) -> Run {
     Run::play(options, config, rng, LAW, |run| {
         let small = run.rng.below(VOTERS as u64) as usize;
         let writer = (small + 1) % VOTERS;
-        run.limit_disk(small, FREE_BYTES as u64);
+        run.scenario.limit_disk(small, FREE_BYTES as u64);
         (0..KEYS).try_for_each(|_| run.must_put(writer, BALLAST_BYTES))?;
         if run.scenario.world.cx.counts.refused == 0 {
             return Err(format!("the disk of m{small} has refused nothing"));
@@ -73,7 +73,7 @@ impl Run {
             let pause = Duration::from_millis(self.rng.below(100));
             self.pause(pause);
             let member = self.choose(&[small, small, small, 0, 1, 2]);
-            self.scenario.world.faults().crash(member, true, REPEAT / 5);
+            self.scenario.crash(member, true, REPEAT / 5);
             self.pause(REPEAT);
         }
     }
@@ -83,8 +83,8 @@ impl Run {
         let (client, end) = (self.add_client([small]), self.now().after(PATIENCE * 2));
         let mut taken = 0;
         while taken < PUTS {
-            self.propose(writer, Op::Put(put("busy", "v".into())));
-            let query = Query::Write(Write::Put(put("again", "v".into())));
+            self.scenario.propose(writer, Op::Put(put_of("busy", "v")));
+            let query = Query::Write(Write::Put(put_of("again", "v")));
             match self.call(client, query, REPEAT) {
                 Ok(_) => {
                     self.count(LAW);

@@ -21,17 +21,15 @@ use holdfast_core::api::request::Op;
 use holdfast_core::id::{LeaseId, Term};
 use holdfast_core::limits::Limits;
 use holdfast_core::support::rng::Rng;
-use holdfast_member::auth::Credential;
-use holdfast_member::edge::{Arrival, CallQuery};
+use holdfast_member::edge::Arrival;
 use holdfast_storage::wal::WalOptions;
 
 use super::trouble::Trouble;
-use super::{Run, config, put};
+use super::{Run, config};
 use crate::clients::go_client::Finished;
-use crate::cluster::slot::OWN_CALL;
 use crate::hardware::clock::Moment;
 use crate::world::RunOptions;
-use crate::world::scenario::Verdict;
+use crate::world::scenario::{Verdict, put_of};
 
 pub(super) const LAW: &str = "V7";
 
@@ -77,7 +75,7 @@ struct Slowness<'a> {
 impl Slowness<'_> {
     fn script(&mut self) -> Verdict {
         self.work(Duration::from_secs(1));
-        let leader = self.run.leader().ok_or("a healthy cluster has no leader")?;
+        let leader = self.run.scenario.leader().ok_or("a healthy cluster has no leader")?;
         let (voters, follower) = (self.up.len(), (leader + 1) % self.up.len());
         if self.run.rng.chance(30) {
             self.stall(follower)?;
@@ -96,7 +94,7 @@ impl Slowness<'_> {
         let voters = self.run.scenario.world.cluster.len();
         self.work(SLOWNESS);
         self.judge_puts()?;
-        let leader = self.run.leader().filter(|_| self.terms.len() <= 2);
+        let leader = self.run.scenario.leader().filter(|_| self.terms.len() <= 2);
         let leader = leader.ok_or(format!("the leader has not stayed: {:?}", self.terms))?;
         if 2 * (self.up.len() - 1) > voters {
             let trouble = if self.run.rng.chance(50) { Trouble::Dead } else { Trouble::Stalled };
@@ -149,11 +147,12 @@ impl Slowness<'_> {
         let end = self.run.now().after(time);
         while self.run.now() < end {
             let (now, member) = (self.run.now(), self.run.choose(&self.up));
-            let query = Query::Write(Write::Put(put("key", "value".into())));
+            let query = Query::Write(Write::Put(put_of("key", "value")));
             self.run.clients[member].call(query, now, DEADLINE);
             if now >= self.next_renewal {
                 self.next_renewal = now.after(Duration::from_secs(TTL.unsigned_abs()) / 3);
-                self.renew(member);
+                let renewal = Query::LeaseKeepAlive { id: LEASE };
+                self.run.scenario.query(member, renewal, Arrival::default());
             }
             let pause = Duration::from_millis(self.run.rng.below(2 * THINK_MS));
             self.run.pause(pause.min(end.since(now)));
@@ -161,17 +160,9 @@ impl Slowness<'_> {
         }
     }
 
-    fn renew(&mut self, member: usize) {
-        let query = Query::LeaseKeepAlive { id: LEASE };
-        let asked = CallQuery { call: OWN_CALL, query, by: Credential::None };
-        self.run.scenario.ask(Some(member), |edge, now, inbox| {
-            edge.take_query(now, asked, Arrival::default(), inbox);
-        });
-    }
-
     fn observe(&mut self) {
         let cluster = &self.run.scenario.world.cluster;
-        let leaders = (0..cluster.len()).filter(|member| self.run.leads(*member));
+        let leaders = (0..cluster.len()).filter(|member| self.run.scenario.leads(*member));
         let term = leaders.filter_map(|leader| Some(cluster[leader].status()?.term)).max();
         if let Some(term) = term.filter(|term| self.terms.iter().all(|(seen, _)| seen < term)) {
             self.terms.push((term, self.run.now()));

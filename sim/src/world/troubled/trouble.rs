@@ -88,18 +88,10 @@ impl Run {
         self.troubled.clear();
     }
 
-    /// Leaves a disk only this much free space.
-    pub(super) fn limit_disk(&mut self, member: usize, free_bytes: u64) {
-        let slot = &mut self.scenario.world.cluster[member];
-        slot.disk.set_capacity(slot.disk.used() + free_bytes);
-        slot.full = true;
-        self.scenario.world.cx.see(&Seen::Full { member });
-    }
-
     /// Uses up the free space of these members' disks. Then writes until each disk has refused a
     /// log operation, or until an alarm stops all puts.
     pub(super) fn fill(&mut self, members: &[usize], writer: usize) -> Verdict {
-        members.iter().for_each(|member| self.limit_disk(*member, 0));
+        members.iter().for_each(|member| self.scenario.limit_disk(*member, 0));
         for _ in 0..FILLING_BYTES_MAX / BALLAST_BYTES {
             let world = &self.scenario.world;
             let have_refused = members.iter().all(|member| world.cluster[*member].has_refused_log);
