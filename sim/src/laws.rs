@@ -132,6 +132,7 @@
 use std::cell::{Cell, OnceCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::time::Duration;
 
 use holdfast_core::api::query::{Query, Write};
 use holdfast_core::api::rejection::Rejection;
@@ -146,7 +147,7 @@ use crate::clients::history::{History, OpId};
 use crate::clients::http2::Note;
 use crate::clients::workload::watch::{Notice, WatchSpec};
 use crate::config::SeedConfig;
-use crate::hardware::clock::Moment;
+use crate::hardware::clock::{Moment, RATE_TRUE};
 use crate::model::Model;
 use auth::{a1_rights, a4_watch_rights, a5_local_rights, a6_logins, a7_tokens_end};
 use edge::{e1_edges_in_step, e2_idle_edges};
@@ -255,6 +256,16 @@ pub struct Scene<'a> {
 impl Scene<'_> {
     fn compared(&self) {
         self.comparisons.set(self.comparisons.get() + 1);
+    }
+
+    /// Whether the model has carried out the command with this index.
+    fn is_done(&self, step: usize) -> bool {
+        self.model.steps()[step].verdict.is_ok()
+    }
+
+    /// The true time that `time` lasts on the fastest clock.
+    fn shortest(&self, time: Duration) -> Duration {
+        time * RATE_TRUE as u32 / self.swarm.rate_max() as u32
     }
 
     /// The digest of the published state. It is kept, because A2 and R5 both use it.
@@ -478,6 +489,11 @@ pub enum Seen<'a> {
     },
 }
 
+/// A TTL as a duration, which is never negative.
+fn seconds(ttl: i64) -> Duration {
+    Duration::from_secs(u64::try_from(ttl).unwrap_or(0))
+}
+
 /// The operation of a put, a transaction or a lease grant.
 fn op_of(query: &Query) -> Option<Op> {
     Some(match query {
@@ -489,51 +505,60 @@ fn op_of(query: &Query) -> Option<Op> {
 }
 
 pub trait Checker {
-    fn id(&self) -> &'static str;
+    /// The id of its law.
+    const ID: &'static str;
 
     /// Examines an event.
     ///
     /// # Errors
     /// A sentence that describes how the event breaks the law.
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String>;
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict;
+}
+
+/// `Err` says how a law was broken.
+pub type Verdict = Result<(), String>;
+
+type See = Box<dyn FnMut(&Scene<'_>, &Seen<'_>) -> Verdict>;
+
+/// A checker of any type, with the number of its comparisons.
+struct AnyChecker {
+    id: &'static str,
+    see: See,
+    compared: u64,
+}
+
+fn any<C: Checker + 'static>(mut checker: C) -> AnyChecker {
+    AnyChecker {
+        id: C::ID,
+        see: Box::new(move |scene, seen| checker.see(scene, seen)),
+        compared: 0,
+    }
 }
 
 /// Returns `id` as a static string, if the table in this module's doc comment lists that law.
 pub fn law_named(id: &str) -> Option<&'static str> {
-    Checkers::new(None).ids().chain(LAWS_WITHOUT_CHECKER).find(|law| *law == id)
+    row(id).map(|[id, ..]| id)
 }
 
-/// A cell from a law's row in this module's doc comment. Column 0 is the one after the id.
-fn cell(id: &str, column: usize) -> &'static str {
-    let row =
-        |line: &'static str| line.strip_prefix("//! | ")?.strip_prefix(id)?.strip_prefix(" | ");
-    let row = include_str!("laws.rs").lines().find_map(row);
-    row.and_then(|row| row.split(" | ").nth(column)).unwrap_or_default()
+/// The id, the name and the statement in a law's row of this module's doc comment.
+fn row(id: &str) -> Option<[&'static str; 3]> {
+    let rows = include_str!("laws.rs").lines().filter_map(|line| line.strip_prefix("//! | "));
+    let mut cells = rows.skip(1).find(|row| row.split(" | ").next() == Some(id))?.split(" | ");
+    Some([cells.next()?, cells.next()?, cells.next()?])
 }
 
 /// The id of a law with its name, such as `R3 (term and vote)`.
 pub(crate) fn title(id: &str) -> String {
-    match cell(id, 0) {
-        "" => id.to_owned(),
-        name => format!("{id} ({name})"),
-    }
+    row(id).map_or_else(|| id.to_owned(), |[_, name, _]| format!("{id} ({name})"))
 }
 
 pub(crate) fn statement(id: &str) -> &'static str {
-    cell(id, 1)
+    row(id).map_or("", |[.., statement]| statement)
 }
 
-/// Laws without a checker. The simulator itself detects when they are broken.
-const LAWS_WITHOUT_CHECKER: [&str; 53] = [
-    "B1", "B2", "B3", "B4", "B5", "B6", "D2", "D4", "D5", "D6", "D7", "F1", "P0", "P1", "P2", "W0",
-    "R13", "R20", "R21", "R22", "R23", "R24", "T1", "T2", "T3", "V1", "V2", "V3", "V4", "V5", "V6",
-    "O0", "O1", "O2", "O3", "O4", "O5", "O6", "O7", "O8", "O9", "N1", "N2", "N3", "C1", "C2", "C3",
-    "C4", "C5", "H4", "O10", "O11", "V7",
-];
-
+#[derive(Default)]
 pub struct Checkers {
-    /// Each checker, with the number of its comparisons.
-    all: Vec<(Box<dyn Checker>, u64)>,
+    all: Vec<AnyChecker>,
     /// The only law that is checked, or `None` for all.
     only: Option<&'static str>,
     /// Whether the run continues after a violation.
@@ -551,67 +576,65 @@ impl Checkers {
     pub fn new(only: Option<&'static str>) -> Checkers {
         // The order matters, because the first violation ends the run. L3 comes before R6, whose
         // message would be less precise.
-        let all: Vec<Box<dyn Checker>> = vec![
+        let mut all = vec![
             // R10 and R11 come before R1 and R2, whose messages would be less precise.
-            Box::new(r10_who_votes::WhoVotes::default()),
-            Box::new(r11_majorities_meet::MajoritiesMeet::default()),
-            Box::new(r12_lost_data::LostData::default()),
-            Box::new(r1_one_leader::OneLeader::default()),
-            Box::new(r3_term_and_vote::TermAndVote::default()),
-            Box::new(d3_votes_as_before::VotesAsBefore::default()),
-            Box::new(r7_acknowledged_survives::AcknowledgedSurvives::default()),
-            Box::new(r2_committed_stays::CommittedStays),
-            Box::new(r8_nothing_unasked::NothingUnasked),
-            Box::new(r9_applied_once::AppliedOnce::default()),
-            Box::new(l1_not_early::NotEarly::default()),
-            Box::new(l3_keys_together::KeysTogether::default()),
-            Box::new(l4_new_leader_ttl::NewLeaderTtl::default()),
-            Box::new(l5_keepalive_alive::KeepaliveAlive::default()),
-            Box::new(l6_locks_guard::LocksGuard::default()),
-            Box::new(l9_time_left::TimeLeft::default()),
-            Box::new(l10_granted_anew::GrantedAnew::default()),
-            Box::new(r6_recovery::Recovery::default()),
-            Box::new(r5_equal_states::EqualStates::default()),
+            any(r10_who_votes::WhoVotes::default()),
+            any(r11_majorities_meet::MajoritiesMeet::default()),
+            any(r12_lost_data::LostData::default()),
+            any(r1_one_leader::OneLeader::default()),
+            any(r3_term_and_vote::TermAndVote::default()),
+            any(d3_votes_as_before::VotesAsBefore::default()),
+            any(r7_acknowledged_survives::AcknowledgedSurvives::default()),
+            any(r2_committed_stays::CommittedStays),
+            any(r8_nothing_unasked::NothingUnasked),
+            any(r9_applied_once::AppliedOnce::default()),
+            any(l1_not_early::NotEarly::default()),
+            any(l3_keys_together::KeysTogether::default()),
+            any(l4_new_leader_ttl::NewLeaderTtl::default()),
+            any(l5_keepalive_alive::KeepaliveAlive::default()),
+            any(l6_locks_guard::LocksGuard::default()),
+            any(l9_time_left::TimeLeft::default()),
+            any(l10_granted_anew::GrantedAnew::default()),
+            any(r6_recovery::Recovery::default()),
+            any(r5_equal_states::EqualStates::default()),
             // A1 comes before K1, which would also report every wrong answer.
-            Box::new(a1_rights::Rights),
-            Box::new(a4_watch_rights::WatchRights::default()),
-            Box::new(a5_local_rights::LocalRights::default()),
-            Box::new(a6_logins::Logins::default()),
-            Box::new(a7_tokens_end::TokensEnd::default()),
+            any(a1_rights::Rights),
+            any(a4_watch_rights::WatchRights::default()),
+            any(a5_local_rights::LocalRights::default()),
+            any(a6_logins::Logins::default()),
+            any(a7_tokens_end::TokensEnd::default()),
             // K3, K5 and K6 also come before K1, which would report the same wrong answers.
-            Box::new(k3_range_options::RangeOptions),
-            Box::new(k5_old_revisions::OldRevisions::default()),
-            Box::new(k6_duplicate_keys::DuplicateKeys),
-            Box::new(k1_strict_serializability::StrictSerializability),
-            Box::new(k2_monotonic_revisions::MonotonicRevisions::default()),
-            Box::new(k4_past_states::PastStates),
-            Box::new(k7_hash_kv::HashKvChecker::default()),
-            Box::new(k9_named_state::NamedState::default()),
-            Box::new(k10_carried_out::CarriedOut::default()),
-            Box::new(w1_order::Order::default()),
-            Box::new(w2_once::Once::default()),
-            Box::new(w5_resume::Resume::default()),
-            Box::new(w4_whole_revisions::WholeRevisions::default()),
-            Box::new(w3_none_missing::NoneMissing::default()),
-            Box::new(w6_progress::Progress::default()),
-            Box::new(w7_exact_pairs::ExactPairs),
-            Box::new(w9_future_start::FutureStart::default()),
-            Box::new(u1_unsaved_bounded::UnsavedBounded::default()),
-            Box::new(a3_space::Space::default()),
-            Box::new(a2_divergence::Divergence::default()),
-            Box::new(l2_does_expire::DoesExpire::default()),
-            Box::new(h1_one_answer::OneAnswer::default()),
-            Box::new(h2_protocol::Protocol::default()),
-            Box::new(h3_nothing_stuck::NothingStuck::default()),
-            Box::new(k1b_register_search::RegisterSearch),
-            Box::new(d1_durable_first::DurableFirst),
-            Box::new(e1_edges_in_step::EdgesInStep::default()),
-            Box::new(e2_idle_edges::IdleEdges),
+            any(k3_range_options::RangeOptions),
+            any(k5_old_revisions::OldRevisions::default()),
+            any(k6_duplicate_keys::DuplicateKeys),
+            any(k1_strict_serializability::StrictSerializability),
+            any(k2_monotonic_revisions::MonotonicRevisions::default()),
+            any(k4_past_states::PastStates),
+            any(k7_hash_kv::HashKvChecker::default()),
+            any(k9_named_state::NamedState::default()),
+            any(k10_carried_out::CarriedOut::default()),
+            any(w1_order::Order::default()),
+            any(w2_once::Once::default()),
+            any(w5_resume::Resume::default()),
+            any(w4_whole_revisions::WholeRevisions::default()),
+            any(w3_none_missing::NoneMissing::default()),
+            any(w6_progress::Progress::default()),
+            any(w7_exact_pairs::ExactPairs),
+            any(w9_future_start::FutureStart::default()),
+            any(u1_unsaved_bounded::UnsavedBounded::default()),
+            any(a3_space::Space::default()),
+            any(a2_divergence::Divergence::default()),
+            any(l2_does_expire::DoesExpire::default()),
+            any(h1_one_answer::OneAnswer::default()),
+            any(h2_protocol::Protocol::default()),
+            any(h3_nothing_stuck::NothingStuck::default()),
+            any(k1b_register_search::RegisterSearch),
+            any(d1_durable_first::DurableFirst),
+            any(e1_edges_in_step::EdgesInStep::default()),
+            any(e2_idle_edges::IdleEdges),
         ];
-        let all = all.into_iter().filter(|checker| only.is_none_or(|id| id == checker.id()));
-        let all = all.map(|checker| (checker, 0)).collect();
-        let (damaged, etcds, broken) = Default::default();
-        Checkers { all, only, go_on: false, damaged, etcds, broken }
+        all.retain(|checker| only.is_none_or(|id| id == checker.id));
+        Checkers { all, only, ..Checkers::default() }
     }
 
     /// Sets whether the run continues after a violation. Then the first violation of each law is
@@ -621,7 +644,7 @@ impl Checkers {
     }
 
     pub fn ids(&self) -> impl Iterator<Item = &'static str> + '_ {
-        self.all.iter().map(|(checker, _)| checker.id())
+        self.all.iter().map(|checker| checker.id)
     }
 
     pub fn listens_to(&self, id: &str) -> bool {
@@ -630,7 +653,7 @@ impl Checkers {
 
     /// The number of comparisons that each law has made.
     pub fn compared(&self) -> BTreeMap<&'static str, u64> {
-        self.all.iter().map(|(checker, compared)| (checker.id(), *compared)).collect()
+        self.all.iter().map(|checker| (checker.id, checker.compared)).collect()
     }
 
     /// Shows an event to every checker. `is_past` marks an event from before a restore, whose time
@@ -657,20 +680,20 @@ impl Checkers {
             }
             _ => false,
         };
-        for (checker, compared) in &mut self.all {
-            if is_past && OF_THIS_RUN.contains(&checker.id())
-                || is_at_etcd && OF_ONE_MEMBER.contains(&checker.id())
-                || is_unreadable && READ_STATES.contains(&checker.id())
+        for checker in &mut self.all {
+            if is_past && OF_THIS_RUN.contains(&checker.id)
+                || is_at_etcd && OF_ONE_MEMBER.contains(&checker.id)
+                || is_unreadable && READ_STATES.contains(&checker.id)
             {
                 continue;
             }
-            if !self.broken.is_empty() && self.broken.contains_key(checker.id()) {
+            if !self.broken.is_empty() && self.broken.contains_key(checker.id) {
                 continue;
             }
             scene.comparisons.set(0);
-            let seen = checker.see(scene, seen);
-            *compared += scene.comparisons.get();
-            let (checker, at) = (checker.id(), scene.now);
+            let seen = (checker.see)(scene, seen);
+            checker.compared += scene.comparisons.get();
+            let (checker, at) = (checker.id, scene.now);
             match seen.map_err(|what| Violation { checker, at, what }) {
                 Err(violation) if self.go_on => drop(self.broken.insert(checker, violation)),
                 seen => seen?,

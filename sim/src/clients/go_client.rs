@@ -170,7 +170,7 @@ impl GoClient {
             let mut up = connection.up.borrow_mut();
             let taken = up.write(connection.http2.out());
             connection.http2.out().drain(..taken);
-            carry(&mut up, &mut self.rng);
+            up.carry(&mut self.rng);
         }
         Ok(())
     }
@@ -194,7 +194,7 @@ impl GoClient {
 
     fn read(&mut self, number: usize, now: Moment) -> Result<(), Breach> {
         let connection = self.connections.get_mut(&number).expect("the caller has listed it");
-        carry(&mut connection.down.borrow_mut(), &mut self.rng);
+        connection.down.borrow_mut().carry(&mut self.rng);
         let bytes = connection.down.borrow_mut().read_all();
         let mut heard = connection.http2.receive(&bytes)?;
         let is_greeting = |note: &Note| matches!(note, Note::Heard(Frame::Settings(_)));
@@ -356,11 +356,4 @@ fn pick<'a>(
     let (number, connection) =
         connections.iter_mut().filter(|(_, it)| it.is_in_rotation()).nth(place)?;
     Some((*number, &mut connection.http2))
-}
-
-/// Lets all written bytes arrive.
-fn carry(pipe: &mut Pipe, rng: &mut Rng) {
-    while let Some(piece) = pipe.depart(rng) {
-        pipe.arrive(&piece);
-    }
 }

@@ -13,6 +13,7 @@ use holdfast_core::id::{MemberId, Revision};
 
 use crate::config::member_id;
 use crate::hardware::clock::Moment;
+use crate::model::Model;
 
 pub mod lock;
 pub mod register;
@@ -56,6 +57,31 @@ pub struct Record {
     pub steps_before: usize,
     /// The number of the member's process that answered. It may have ended before the answer arrives.
     pub run: u64,
+}
+
+impl Record {
+    /// An anonymous request of one step, which is sent now.
+    pub fn new(
+        (client, member): (usize, usize),
+        query: Query,
+        now: Moment,
+        model: &Model,
+    ) -> Record {
+        Record {
+            client,
+            member,
+            user: None,
+            login: None,
+            query,
+            multi_step: false,
+            invoked: now,
+            returned: None,
+            outcome: Outcome::Pending,
+            floor: Revision(0),
+            steps_before: model.steps().len(),
+            run: 0,
+        }
+    }
 }
 
 #[derive(Clone, Debug, Default)]

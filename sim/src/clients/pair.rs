@@ -2,6 +2,9 @@
 
 use bytes::Bytes;
 
+use super::wire::answer::{copied, odd};
+use super::wire::protobuf::fields;
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pair {
     pub key: Bytes,
@@ -16,38 +19,22 @@ pub struct Pair {
 
 impl Pair {
     /// Decodes a pair, or returns `None` if the bytes are malformed.
-    pub fn decode(mut from: &[u8]) -> Option<Pair> {
+    pub fn decode(from: &[u8]) -> Option<Pair> {
         let mut pair = Pair::default();
-        while !from.is_empty() {
-            let tag = take_varint(&mut from)?;
-            if tag & 7 == 2 {
-                let len = usize::try_from(take_varint(&mut from)?).ok()?;
-                let (bytes, rest) = from.split_at_checked(len)?;
-                from = rest;
-                match tag >> 3 {
-                    1 => pair.key = Bytes::copy_from_slice(bytes),
-                    5 => pair.value = Bytes::copy_from_slice(bytes),
-                    _ => return None,
-                }
-                continue;
+        let read = fields(from, |field, value| {
+            match field {
+                1 => pair.key = copied(value)?,
+                2 => pair.created = value.int()?,
+                3 => pair.modified = value.int()?,
+                4 => pair.version = value.int()?,
+                5 => pair.value = copied(value)?,
+                6 => pair.lease = value.int()?,
+                _ => return odd(field),
             }
-            let number = take_varint(&mut from)? as i64;
-            match tag {
-                0x10 => pair.created = number,
-                0x18 => pair.modified = number,
-                0x20 => pair.version = number,
-                0x30 => pair.lease = number,
-                _ => return None,
-            }
-        }
-        Some(pair)
+            Ok(())
+        });
+        read.ok().map(|()| pair)
     }
-}
-
-fn take_varint(from: &mut &[u8]) -> Option<u64> {
-    let (number, rest) = super::wire::protobuf::varint(from).ok()?;
-    *from = rest;
-    Some(number)
 }
 
 #[cfg(test)]

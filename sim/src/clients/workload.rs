@@ -21,6 +21,7 @@ use holdfast_core::support::rng::Rng;
 
 use crate::config::{RngPurpose, SeedConfig, TAKEOVER_PLACES, WorkMix, member_id};
 use crate::hardware::clock::Moment;
+use crate::model::Model;
 
 pub(crate) mod hostile;
 pub mod kv;
@@ -36,6 +37,12 @@ pub mod watch;
 pub struct KnownRevisions {
     pub revision: i64,
     pub compacted: i64,
+}
+
+impl KnownRevisions {
+    pub fn of(model: &Model) -> KnownRevisions {
+        KnownRevisions { revision: model.revision().0, compacted: model.compacted().0 }
+    }
 }
 
 pub struct Client {

@@ -74,12 +74,8 @@ impl Cluster {
     }
 
     pub(crate) fn hand_over(&mut self, member: usize, input: Input, cx: &mut Context) {
-        self.members[member]
-            .process
-            .as_mut()
-            .expect("it is up")
-            .inbox
-            .push(DriverInput::Core(input));
+        let process = self.members[member].process.as_mut().expect("it is up");
+        process.inbox.push(DriverInput::Core(input));
         self.wake_soon(member, cx);
     }
 
@@ -128,9 +124,8 @@ impl Cluster {
         let slot = &self.members[peer];
         let has_ended = slot.process.is_none() && slot.has_power && !self.network.is_cut(at, peer);
         let is_refused = has_ended || cx.chance.below(20) == 0;
-        if let Some(process) = self.members[at].process.as_mut().filter(|_| is_refused) {
-            process.inbox.push(DriverInput::Core(Input::Ended { peer: member_id(peer) }));
-            self.wake_soon(at, cx);
+        if is_refused && self.members[at].process.is_some() {
+            self.hand_over(at, Input::Ended { peer: member_id(peer) }, cx);
         }
     }
 

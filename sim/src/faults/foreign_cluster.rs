@@ -11,7 +11,7 @@
 use holdfast_core::api::request::{Identity, Op, Put};
 use holdfast_core::entry::command::Command;
 use holdfast_core::entry::{Entry, EntryKind, codec};
-use holdfast_core::id::{ClusterId, Incarnation, LeaseId, Position, RequestId, Term};
+use holdfast_core::id::{ClusterId, Incarnation, Position, RequestId, Term};
 use holdfast_core::message::{Message, PeerHello, RaftKind, RaftMessage};
 use holdfast_core::node::input::Input;
 use holdfast_member::driver::DriverInput;
@@ -68,14 +68,7 @@ pub(super) fn connect_foreign_member(
 fn foreign_put(at: usize, copy: usize, cx: &mut Context) -> Message {
     let (from, to) = (member_id(copy), member_id(at));
     let (incarnation, sequence) = (Incarnation(cx.chance.next() | 1), 1);
-    let put = Put {
-        key: "k/of-another-cluster".into(),
-        value: "x".into(),
-        lease: LeaseId::NONE,
-        prev_kv: false,
-        ignore_value: false,
-        ignore_lease: false,
-    };
+    let put = Put { key: "k/of-another-cluster".into(), value: "x".into(), ..Put::default() };
     let id = RequestId { member: from, incarnation, sequence };
     let command = Command::new(id, Identity::default(), Op::Put(put));
     let data = codec::encode_entry(&[command]);

@@ -44,7 +44,7 @@ pub(crate) enum Found {
     Broken,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Pipe {
     room: usize,
     piece_max: usize,
@@ -64,20 +64,7 @@ pub(crate) struct Pipe {
 impl Pipe {
     /// A pipe for at most `room` bytes, which travel in pieces of at most `piece_max`.
     pub(crate) fn new(room: usize, piece_max: usize) -> Pipe {
-        Pipe {
-            room,
-            piece_max,
-            written: VecDeque::new(),
-            on_way: 0,
-            arrived: VecDeque::new(),
-            ending: false,
-            end_departed: false,
-            ended: false,
-            broken: false,
-            deaf: false,
-            reader: None,
-            writer: None,
-        }
+        Pipe { room, piece_max, ..Pipe::default() }
     }
 
     pub(crate) fn room(&self) -> usize {
@@ -125,6 +112,16 @@ impl Pipe {
             Piece::End => self.ended = true,
         }
         wake(&mut self.reader);
+    }
+
+    /// Lets all written bytes arrive. Returns whether there were any.
+    pub(crate) fn carry(&mut self, rng: &mut Rng) -> bool {
+        let mut has_moved = false;
+        while let Some(piece) = self.depart(rng) {
+            self.arrive(&piece);
+            has_moved = true;
+        }
+        has_moved
     }
 
     /// Breaks the connection. Bytes that have arrived can still be read.
@@ -289,9 +286,7 @@ mod tests {
         assert_eq!(pipe.write(b"abc"), 3);
         pipe.end();
         let mut into = [0; 10];
-        while let Some(piece) = pipe.depart(&mut rng) {
-            pipe.arrive(&piece);
-        }
+        pipe.carry(&mut rng);
         let mut count = 0;
         while let Found::Bytes(more) = pipe.read(&mut into) {
             count += more;

@@ -28,7 +28,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use holdfast_core::api::auth::{AuthOp, AuthQuery, AuthReply, Permission, PermissionType, Secret};
+use holdfast_core::api::auth::{AuthOp, AuthQuery, AuthReply, Secret};
 use holdfast_core::api::query::{AnswerBody, Query, Write, lease_status};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::request::{DeleteRange, Identity, KeyRange, Op, Put, Range};
@@ -43,12 +43,11 @@ use holdfast_core::mvcc::memory_store::MemoryStore;
 use holdfast_core::node::fact::Fact;
 use holdfast_core::store::View;
 
-use super::trial::{NoLog, Trial, answered};
-use super::{Checker, Checkers, Seen, law_named};
+use super::trial::{NoLog, Trial, answered, users};
+use super::{AnyChecker, Checkers, Seen, Verdict, law_named};
 use crate::clients::history::{OpId, Outcome};
 use crate::hardware::clock::Moment;
-
-type Verdict = Result<(), String>;
+use crate::world::scenario::put_of;
 
 /// A simulated member: its state, and the number of commands that it has applied.
 struct Member {
@@ -59,7 +58,7 @@ struct Member {
 
 struct Script {
     trial: Trial,
-    law: Box<dyn Checker>,
+    law: AnyChecker,
     members: BTreeMap<usize, Member>,
     requests: BTreeMap<String, OpId>,
     term: u64,
@@ -68,13 +67,13 @@ struct Script {
 impl Script {
     fn new(law: &str) -> Script {
         let id = law_named(law).unwrap_or_else(|| panic!("there is no law {law}"));
-        let (law, _) = Checkers::new(Some(id)).all.pop().expect("it has a checker");
+        let law = Checkers::new(Some(id)).all.pop().expect("it has a checker");
         let (trial, members, requests) = Default::default();
         Script { trial, law, members, requests, term: 1 }
     }
 
     fn see(&mut self, seen: &Seen<'_>) -> Verdict {
-        self.trial.see(&mut *self.law, seen)
+        self.trial.with_scene(|scene| (self.law.see)(scene, seen))
     }
 
     fn line(&mut self, line: &str) -> Verdict {
@@ -240,33 +239,8 @@ fn lease(id: &str) -> LeaseId {
     LeaseId(number(id))
 }
 
-/// The commands that add root and `u`, who may read and write `k/`, and enable authentication.
-fn users() -> Vec<AuthOp> {
-    let add = |name: &str| AuthOp::UserAdd {
-        name: name.into(),
-        password: Secret::from("x"),
-        no_password: false,
-    };
-    let grant =
-        |user: &str, role: &str| AuthOp::UserGrantRole { user: user.into(), role: role.into() };
-    let (key, range_end) = ("k/".into(), "k0".into());
-    let permission = Some(Permission { key, range_end, kind: PermissionType::READ_WRITE });
-    vec![
-        add("root"),
-        grant("root", "root"),
-        add("u"),
-        AuthOp::RoleAdd { name: "r".into() },
-        AuthOp::RoleGrantPermission { role: "r".into(), permission },
-        grant("u", "r"),
-        AuthOp::Enable,
-    ]
-}
-
 fn operation(words: &[&str]) -> Op {
-    let put = |key, value, lease| {
-        let (key, value) = (text(key), text(value));
-        Op::Put(Put { key, value, lease, prev_kv: false, ignore_value: false, ignore_lease: false })
-    };
+    let put = |key, value, lease| Op::Put(Put { lease, ..put_of(key, text(value)) });
     match *words {
         ["grant", id, ttl] => Op::LeaseGrant { id: lease(id), ttl: number(ttl) },
         ["revoke", id] => Op::LeaseRevoke { id: lease(id) },

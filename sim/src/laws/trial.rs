@@ -11,9 +11,9 @@ use bytes::Bytes;
 use holdfast_core::api::auth::{AuthOp, Permission, PermissionType};
 use holdfast_core::api::query::{Answer, AnswerBody, Header, Query};
 use holdfast_core::api::request::{Identity, KeyRange, Op, Put, RangeEnd};
-use holdfast_core::id::{Index, LeaseId, Position, Revision, Term};
+use holdfast_core::id::{Index, Position, Revision, Term};
 
-use super::{Checker, Committed, Requests, Scene, Seen, Terms};
+use super::{Checker, Committed, Requests, Scene, Seen, Terms, Verdict};
 use crate::clients::history::{History, OpId, Outcome, Record};
 use crate::clients::workload::watch::WatchSpec;
 use crate::config::SeedConfig;
@@ -48,6 +48,12 @@ pub(super) struct Trial {
 }
 
 impl Trial {
+    pub(super) fn after(ops: impl IntoIterator<Item = Op>) -> Trial {
+        let mut trial = Trial::default();
+        ops.into_iter().for_each(|op| _ = trial.commit(op));
+        trial
+    }
+
     /// Adds a command to the log, and returns its index among the model's steps.
     pub(super) fn commit(&mut self, op: Op) -> usize {
         let step = self.model.steps().len();
@@ -71,27 +77,32 @@ impl Trial {
 
     /// A client sends a request, with the token of `login` if there is one.
     pub(super) fn ask_as(&mut self, login: Option<OpId>, member: usize, query: Query) -> OpId {
-        self.history.invoke(Record {
-            client: 0,
-            member,
-            user: None,
-            login,
-            query,
-            multi_step: false,
-            invoked: self.now,
-            returned: None,
-            outcome: Outcome::Pending,
-            floor: Revision(0),
-            steps_before: self.model.steps().len(),
-            run: 0,
-        })
+        let record = Record::new((0, member), query, self.now, &self.model);
+        self.history.invoke(Record { login, ..record })
     }
 
     pub(super) fn answer(&mut self, op: OpId, outcome: Outcome) {
         self.history.complete(op, self.now, 0, outcome);
     }
 
-    pub(super) fn see(&self, checker: &mut dyn Checker, seen: &Seen<'_>) -> Result<(), String> {
+    /// The checker's verdict on a new request that has this outcome.
+    pub(super) fn returns(
+        &mut self,
+        checker: &mut impl Checker,
+        query: Query,
+        outcome: Outcome,
+    ) -> Verdict {
+        let op = self.ask(query);
+        self.see(checker, &Seen::Asked { op }).expect("anybody may ask");
+        self.answer(op, outcome);
+        self.see(checker, &Seen::Returned { op })
+    }
+
+    pub(super) fn see(&self, checker: &mut impl Checker, seen: &Seen<'_>) -> Verdict {
+        self.with_scene(|scene| checker.see(scene, seen))
+    }
+
+    pub(super) fn with_scene(&self, see: impl FnOnce(&Scene<'_>) -> Verdict) -> Verdict {
         let mut swarm = SeedConfig::draw(0);
         // Settings under which every checker examines the events, and all clocks are exact.
         (swarm.transport, swarm.work.users, swarm.faults.clock) = (None, true, 0);
@@ -108,7 +119,7 @@ impl Trial {
             comparisons: Cell::new(0),
             digest: OnceCell::new(),
         };
-        checker.see(&scene, seen)
+        see(&scene)
     }
 }
 
@@ -121,14 +132,7 @@ pub(super) fn key(name: &'static str) -> Bytes {
 }
 
 pub(super) fn plain(name: &'static str, value: &'static str) -> Put {
-    Put {
-        key: key(name),
-        value: key(value),
-        lease: LeaseId::NONE,
-        prev_kv: false,
-        ignore_value: false,
-        ignore_lease: false,
-    }
+    Put { key: key(name), value: key(value), ..Put::default() }
 }
 
 pub(super) fn put(name: &'static str, value: &'static str) -> Op {
@@ -151,28 +155,32 @@ pub(super) fn watch(keys: KeyRange) -> WatchSpec {
     }
 }
 
-/// A model with the user `root`, who has the role `root`, and `u`, who may read and write `k/`.
+/// The commands that add root and `u`, who may read and write `k/`, and enable authentication.
+pub(super) fn users() -> Vec<AuthOp> {
+    let add = |name: &str| AuthOp::UserAdd {
+        name: name.into(),
+        password: "x".into(),
+        no_password: false,
+    };
+    let grant =
+        |user: &str, role: &str| AuthOp::UserGrantRole { user: user.into(), role: role.into() };
+    let (key, range_end) = ("k/".into(), "k0".into());
+    let permission = Some(Permission { key, range_end, kind: PermissionType::READ_WRITE });
+    vec![
+        add("root"),
+        grant("root", "root"),
+        add("u"),
+        AuthOp::RoleAdd { name: "r".into() },
+        AuthOp::RoleGrantPermission { role: "r".into(), permission },
+        grant("u", "r"),
+        AuthOp::Enable,
+    ]
+}
+
+/// A model with these [`users`].
 pub(super) fn with_users(enabled: bool) -> Model {
     let mut model = Model::default();
-    let name = |name: &str| name.to_owned();
-    let user = |user: &str| AuthOp::UserAdd {
-        name: name(user),
-        password: Default::default(),
-        no_password: true,
-    };
-    let permission =
-        Permission { key: "k/".into(), range_end: "k0".into(), kind: PermissionType::READ_WRITE };
-    let permission = Some(permission);
-    let calls = [
-        user("root"),
-        AuthOp::UserGrantRole { user: name("root"), role: name("root") },
-        user("u"),
-        AuthOp::RoleAdd { name: name("r") },
-        AuthOp::RoleGrantPermission { role: name("r"), permission },
-        AuthOp::UserGrantRole { user: name("u"), role: name("r") },
-    ];
-    let enable = enabled.then_some(AuthOp::Enable);
-    for op in calls.into_iter().chain(enable) {
+    for op in users().into_iter().filter(|op| enabled || *op != AuthOp::Enable) {
         assert!(model.apply(&Op::Auth(op)).verdict.is_ok());
     }
     model

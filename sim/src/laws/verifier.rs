@@ -22,6 +22,7 @@ use crate::hardware::clock::Moment;
 use crate::model::Model;
 
 /// The checkers of a run with their data, and the violation that ends the run.
+#[derive(Default)]
 pub struct Verifier {
     history: History,
     model: Model,
@@ -42,19 +43,7 @@ pub struct Verifier {
 
 impl Verifier {
     pub fn new(checkers: Checkers, genesis: &[Member], slowest: u64) -> Verifier {
-        Verifier {
-            history: History::default(),
-            model: Model::with_members(genesis),
-            log: Vec::new(),
-            requests: Requests::default(),
-            slowest,
-            checkers,
-            violation: None,
-            culprit: None,
-            timeline: Timeline::default(),
-            is_ruined: false,
-            healed: BTreeMap::new(),
-        }
+        Verifier { model: Model::with_members(genesis), slowest, checkers, ..Verifier::default() }
     }
 
     pub fn history(&self) -> &History {
@@ -150,7 +139,7 @@ impl Verifier {
 
     /// Stops checking these laws.
     pub(crate) fn leave_out(&mut self, laws: &[&str]) {
-        self.checkers.all.retain(|(checker, _)| !laws.contains(&checker.id()));
+        self.checkers.all.retain(|checker| !laws.contains(&checker.id));
     }
 
     pub(crate) fn add_etcd(&mut self, member: usize) {

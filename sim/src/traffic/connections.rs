@@ -269,22 +269,15 @@ impl Connections {
                 let left = connection.cut_after.unwrap_or(0);
                 let encrypted = connection.tls.is_some();
                 let when = self.arrival_time(number, up, bytes.max(40), cx);
-                if !breaks {
-                    cx.at(
-                        when,
-                        ConnectionEvent::Arrive { connection: number, up, encrypted, piece },
-                    );
-                    continue;
+                // The connection may break within this piece.
+                let piece = match piece {
+                    Piece::Bytes(bytes) if breaks => Piece::Bytes(bytes.slice(..left)),
+                    whole => whole,
+                };
+                cx.at(when, ConnectionEvent::Arrive { connection: number, up, encrypted, piece });
+                if breaks {
+                    return self.break_connection(number, cluster, cx);
                 }
-                // The connection breaks within this piece.
-                if let Piece::Bytes(bytes) = piece {
-                    let piece = Piece::Bytes(bytes.slice(..left));
-                    cx.at(
-                        when,
-                        ConnectionEvent::Arrive { connection: number, up, encrypted, piece },
-                    );
-                }
-                return self.break_connection(number, cluster, cx);
             }
         }
     }

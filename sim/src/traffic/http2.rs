@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_core::api::query::{Answered, Query};
+use holdfast_core::api::query::Query;
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::watch::WatchRequest;
 use holdfast_member::auth::Credential;
@@ -17,7 +17,7 @@ use super::TrafficHandler;
 use super::connections::ClientKind;
 use crate::clients::history::{OpId, Record};
 use crate::clients::http2::{End, Heard, Http2Client, Kind, Note, Probe, Purpose, timeout};
-use crate::clients::wire::{Breach, answer, multi_step, request};
+use crate::clients::wire::{answer, multi_step, request};
 use crate::cluster::shutdown::{STOP_LOOKS, stopped_within};
 use crate::config::{CLUSTER, member_id};
 use crate::context::connection_event::ConnectionEvent;
@@ -134,6 +134,10 @@ impl TrafficHandler<'_> {
         }
     }
 
+    fn break_connection(&mut self, connection: u64) {
+        self.traffic.connections.break_connection(connection, self.cluster, self.cx);
+    }
+
     fn pause_reading(&mut self, connection: u64) {
         let lasts = Duration::from_millis(self.traffic.connections.rng.between(5, 2_500));
         let until = self.cx.now().after(lasts);
@@ -180,11 +184,7 @@ impl TrafficHandler<'_> {
                     "H2",
                     format!("connection {connection} to member {}: {breach}", named.1),
                 );
-                return self.traffic.connections.break_connection(
-                    connection,
-                    self.cluster,
-                    self.cx,
-                );
+                return self.break_connection(connection);
             }
         }
         if sparing {
@@ -246,9 +246,13 @@ impl TrafficHandler<'_> {
                             self.cx.broke("H1", what);
                         }
                         // If the error text comes from the transport, the outcome is unknown.
-                        self.refused(named, op, rejection.unwrap_or(Rejection::Timeout));
+                        self.answer_arrives(
+                            op,
+                            named.2,
+                            Err(rejection.unwrap_or(Rejection::Timeout)),
+                        );
                     }
-                    _ => self.refused(named, op, Rejection::Stopped),
+                    _ => self.answer_arrives(op, named.2, Err(Rejection::Stopped)),
                 }
             }
             Purpose::Watch { client, stream } => {
@@ -302,11 +306,6 @@ impl TrafficHandler<'_> {
                 self.cx.broke("H1", what);
             }
         }
-    }
-
-    pub(crate) fn refused(&mut self, (_, _, run): Named, op: OpId, rejection: Rejection) {
-        let answered: Answered = Err(rejection);
-        self.answer_arrives(op, run, answered);
     }
 
     /// Ends the stream of a lease renewal after its answer, by a half-close or a reset.
@@ -396,12 +395,11 @@ impl TrafficHandler<'_> {
                 self.cx.counts.watch_events_http2 += response.events.len() as u64;
                 self.receive_watch_response(client, stream, &response);
             }
-            Err(breach) => self.unreadable(connection, client, &breach),
+            Err(breach) => {
+                let what = format!("connection {connection}, watching client {client}: {breach}");
+                self.cx.broke("V6", what);
+            }
         }
-    }
-
-    fn unreadable(&mut self, connection: u64, client: usize, breach: &Breach) {
-        self.cx.broke("V6", format!("connection {connection}, watching client {client}: {breach}"));
     }
 
     /// Sends the periodic pings of honest clients with open calls.
@@ -446,7 +444,7 @@ impl TrafficHandler<'_> {
                 self.traffic.connections.flush_connection(connection, self.cluster, self.cx);
                 self.cx.after(pause, ConnectionEvent::HostileStep { connection, first: false });
             }
-            None => self.traffic.connections.break_connection(connection, self.cluster, self.cx),
+            None => self.break_connection(connection),
         }
     }
 
@@ -481,11 +479,7 @@ impl TrafficHandler<'_> {
                 for connection in self.traffic.connections.all.keys().copied().collect::<Vec<_>>() {
                     match self.traffic.connections.caller(connection) {
                         Some(caller) => caller.reset_all(),
-                        None => self.traffic.connections.break_connection(
-                            connection,
-                            self.cluster,
-                            self.cx,
-                        ),
+                        None => self.break_connection(connection),
                     }
                     self.flush_client(connection);
                 }

@@ -13,16 +13,13 @@ use holdfast_core::api::membership::MemberChange;
 use holdfast_core::api::query::{Query, Write};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::support::rng::Rng;
-use holdfast_member::auth::Credential;
 
 use super::{Traffic, TrafficHandler};
 use crate::clients::history::{OpId, Outcome, Record};
-use crate::clients::workload::users::Account;
 use crate::cluster::Cluster;
 use crate::config::{member_id, place_of};
 use crate::context::Context;
 use crate::context::event::{Event, Phase};
-use crate::laws::Seen;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Goal {
@@ -140,14 +137,6 @@ impl Traffic {
     pub(super) fn operator_client(&self) -> usize {
         self.clients.len() + self.watchers.len()
     }
-
-    /// The token of client 0, who is root, if it has one.
-    fn operator_credential(&self) -> (Credential, Option<String>) {
-        let account = self.clients[0].account.as_ref();
-        let by = account.map_or(Credential::None, Account::credential);
-        let user = account.filter(|_| by != Credential::None).map(|account| account.name.clone());
-        (by, user)
-    }
 }
 
 impl TrafficHandler<'_> {
@@ -173,23 +162,10 @@ impl TrafficHandler<'_> {
             return;
         }
         let member = running[self.traffic.operator.rng.below(running.len() as u64) as usize];
-        let (by, user) = self.traffic.operator_credential();
-        let login = self.traffic.clients[0].account.as_ref().and_then(|account| account.login);
-        let op = self.cx.verifier.invoke(Record {
-            client: self.traffic.operator_client(),
-            member,
-            user,
-            login,
-            query,
-            multi_step: false,
-            invoked: self.cx.now(),
-            returned: None,
-            outcome: Outcome::Pending,
-            floor: holdfast_core::id::Revision(0),
-            steps_before: self.cx.model().steps().len(),
-            run: 0,
-        });
-        self.cx.see(&Seen::Asked { op });
+        let client = self.traffic.operator_client();
+        let record = Record::new((client, member), query, self.cx.now(), self.cx.model());
+        // Client 0 is root.
+        let (op, by) = self.invoke(0, record);
         self.cx.say(|| format!("operator asks m{member} for {step:?}"));
         self.traffic.operator.waits_for = Some(op);
         match self.cx.config.transport.is_some() {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_core::api::auth::AuthQuery;
 use holdfast_core::api::query::{Answer, AnswerBody, Answered, OpAnswer, Query, TxnAnswer, Write};
+use holdfast_core::api::rejection::Rejection;
 use holdfast_core::mvcc::Pairs;
 use holdfast_member::auth::Credential;
 use holdfast_member::services::learner::may_answer;
@@ -35,34 +36,13 @@ impl TrafficHandler<'_> {
         if self.cx.phase() > Phase::Heal || self.traffic.clients[client].waits_for.is_some() {
             return;
         }
-        let known = KnownRevisions {
-            revision: self.cx.model().revision().0,
-            compacted: self.cx.model().compacted().0,
-        };
+        let known = KnownRevisions::of(self.cx.model());
         let query = self.traffic.clients[client].next(&self.cx.config.work, self.cx.now(), known);
         let member = self.cluster.in_use(self.traffic.clients[client].member);
         self.traffic.clients[client].member = member;
-        let account = self.traffic.clients[client].account.as_ref();
-        let by = account.map_or(Credential::None, Account::credential);
-        let user = account.filter(|_| by != Credential::None).map(|account| account.name.clone());
-        let login = account.and_then(|account| account.login);
         let multi_step = self.traffic.connections.is_multi_step(&query, self.cx);
-        let record = Record {
-            client,
-            member,
-            user,
-            login,
-            query,
-            multi_step,
-            invoked: self.cx.now(),
-            returned: None,
-            outcome: Outcome::Pending,
-            floor: holdfast_core::id::Revision(0),
-            steps_before: self.cx.model().steps().len(),
-            run: 0,
-        };
-        let op = self.cx.verifier.invoke(record);
-        self.cx.see(&Seen::Asked { op });
+        let record = Record::new((client, member), query, self.cx.now(), self.cx.model());
+        let (op, by) = self.invoke(client, Record { multi_step, ..record });
         self.traffic.clients[client].waits_for = Some(op);
         self.cx.say(|| {
             let query = &self.cx.history().record(op).query;
@@ -80,13 +60,24 @@ impl TrafficHandler<'_> {
         self.cx.after(self.cx.config.work.patience, Event::Timeout { op });
     }
 
+    /// Adds a request to the history. It has the present token of the client `owner`, if any.
+    pub(super) fn invoke(&mut self, owner: usize, record: Record) -> (OpId, Credential) {
+        let account = self.traffic.clients[owner].account.as_ref();
+        let by = account.map_or(Credential::None, Account::credential);
+        let user = account.filter(|_| by != Credential::None).map(|account| account.name.clone());
+        let login = account.and_then(|account| account.login);
+        let op = self.cx.verifier.invoke(Record { user, login, ..record });
+        self.cx.see(&Seen::Asked { op });
+        (op, by)
+    }
+
     pub(crate) fn request_arrives(&mut self, op: OpId, by: Credential) {
         let record = self.cx.history().record(op);
         let (member, query) = (record.member, record.query.clone());
         let process = self.cluster[member].process.as_mut().filter(|process| process.has_state());
         // A learner refuses this request. In the server, the gRPC services do that before the edge.
         if process.as_ref().is_some_and(|process| process.is_learner() && !may_answer(&query)) {
-            let refused = Err(holdfast_core::api::rejection::Rejection::NotSupportedForLearner);
+            let refused = Err(Rejection::NotSupportedForLearner);
             return self.traffic.send_answer(&self.cluster[member], op, refused, self.cx);
         }
         let place = process.as_ref().map_or(0, |process| process.edges.place_of(op.0));
@@ -99,7 +90,7 @@ impl TrafficHandler<'_> {
                 // The connection is refused. The client learns this at once, but cannot know
                 // whether an earlier attempt has reached the member.
                 let delay = Duration::from_millis(1);
-                let refused = Box::new(Err(holdfast_core::api::rejection::Rejection::Stopped));
+                let refused = Box::new(Err(Rejection::Stopped));
                 self.cx.after(delay, Event::Answer { op, run: 0, answered: refused });
             }
         }
@@ -125,7 +116,7 @@ impl TrafficHandler<'_> {
                 self.cx.say(|| format!("request {} is refused: {rejection}", op.0));
                 self.traffic.clients[client].refused(*rejection);
                 self.cx.see(&Seen::Refused { op, rejection: *rejection });
-                if *rejection == holdfast_core::api::rejection::Rejection::NotSupportedForLearner {
+                if *rejection == Rejection::NotSupportedForLearner {
                     let members = self.cluster.len();
                     self.traffic.clients[client].move_on(members);
                 }
@@ -215,7 +206,7 @@ pub(super) fn show_compaction(op: OpId, answered: &Answered, view: &Snapshot, cx
     }
     match answered {
         Ok(_) => cx.see(&Seen::CarriedOut { op, view }),
-        Err(holdfast_core::api::rejection::Rejection::Compacted) => {
+        Err(Rejection::Compacted) => {
             cx.see(&Seen::CompactedBefore { op, view });
         }
         Err(_) => {}

@@ -62,10 +62,7 @@ impl TrafficHandler<'_> {
                 StreamState { opened: self.cx.now(), ..StreamState::default() };
             return self.watch_send(client, true, requests);
         }
-        let known = KnownRevisions {
-            revision: self.cx.model().revision().0,
-            compacted: self.cx.model().compacted().0,
-        };
+        let known = KnownRevisions::of(self.cx.model());
         match self.traffic.watchers[client].act(known) {
             Some(requests) => self.watch_send(client, false, requests),
             None => {

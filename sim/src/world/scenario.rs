@@ -33,9 +33,7 @@ use crate::faults::links_around;
 use crate::hardware::clock::RATE_TRUE;
 use crate::hardware::disk::Latency;
 use crate::hardware::network::Quality;
-
-/// `Err` says how a law was broken.
-pub(super) type Verdict = Result<(), String>;
+pub(super) use crate::laws::Verdict;
 
 /// The longest wait for something that a healthy cluster does.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);

@@ -17,7 +17,7 @@ use holdfast_core::api::request::{
 };
 use holdfast_core::api::response;
 use holdfast_core::api::response::Response;
-use holdfast_core::id::{ClusterId, Incarnation, LeaseId, MemberId, RequestId};
+use holdfast_core::id::{ClusterId, Incarnation, MemberId, RequestId};
 use holdfast_core::limits::Limits;
 use holdfast_core::node::input::Input;
 use holdfast_core::store::View;
@@ -140,14 +140,8 @@ impl Alone {
     }
 
     fn put(&mut self, key: &'static str) -> Result<Response, Rejection> {
-        self.ask(Ask::Propose(Op::Put(Put {
-            key: key.into(),
-            value: "value".into(),
-            lease: LeaseId::NONE,
-            prev_kv: false,
-            ignore_value: false,
-            ignore_lease: false,
-        })))
+        let put = Put { key: key.into(), value: "value".into(), ..Put::default() };
+        self.ask(Ask::Propose(Op::Put(put)))
     }
 
     fn delete(&mut self, key: &'static str) -> Result<Response, Rejection> {

@@ -55,13 +55,11 @@ impl Lock {
             Event::Lives { lease, until } => {
                 let promised = self.promised.entry(lease).or_default();
                 *promised = until.max(*promised);
-                Ok(())
             }
             Event::Ended { lease } => {
                 if self.promised.contains_key(&lease) {
                     self.ended.insert(lease);
                 }
-                Ok(())
             }
             Event::Holds { lease, token, now } => {
                 self.holders.insert(token, lease);
@@ -70,9 +68,8 @@ impl Lock {
                     promised && !self.ended.contains(lease)
                 };
                 let all: Vec<_> = self.holders.iter().filter(|(_, lease)| live(lease)).collect();
-                match all.len() > 1 {
-                    true => Err(format!("several hold with live leases (token, lease): {all:?}")),
-                    false => Ok(()),
+                if all.len() > 1 {
+                    return Err(format!("several hold with live leases (token, lease): {all:?}"));
                 }
             }
             Event::Wrote { token, revision } => {
@@ -81,15 +78,15 @@ impl Lock {
                 let after = self.writes.range(revision + 1..).next();
                 let stale = before.is_some_and(|(_, higher)| *higher > token)
                     || after.is_some_and(|(_, lower)| *lower < token);
-                match stale {
-                    true => Err(format!(
+                if stale {
+                    return Err(format!(
                         "token {token} writes at r{revision}, between {before:?} and {after:?} \
                          (revision, token)"
-                    )),
-                    false => Ok(()),
+                    ));
                 }
             }
         }
+        Ok(())
     }
 }
 

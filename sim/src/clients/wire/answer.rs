@@ -59,7 +59,7 @@ pub fn answer(query: &Query, origin: Origin, message: &[u8]) -> Result<Answer, B
     Ok(Answer { header, body: body.0 })
 }
 
-pub(super) fn odd<T>(field: u32) -> Result<T, Breach> {
+pub(crate) fn odd<T>(field: u32) -> Result<T, Breach> {
     Err(format!("field {field}, which the message does not have"))
 }
 
@@ -93,7 +93,7 @@ fn inner_header(value: Value<'_>) -> Result<Revision, Breach> {
     Ok(revision)
 }
 
-fn copied(value: Value<'_>) -> Result<Bytes, Breach> {
+pub(crate) fn copied(value: Value<'_>) -> Result<Bytes, Breach> {
     value.bytes().map(Bytes::copy_from_slice)
 }
 
@@ -278,13 +278,7 @@ fn op_answer(kind: u32, value: Value<'_>) -> Result<OpAnswer, Breach> {
 }
 
 fn member(value: Value<'_>) -> Result<Member, Breach> {
-    let mut member = Member {
-        id: MemberId(0),
-        name: String::new(),
-        peer_urls: Vec::new(),
-        client_urls: Vec::new(),
-        is_learner: false,
-    };
+    let mut member = Member::default();
     fields(value.bytes()?, |field, value| {
         match field {
             1 => member.id = MemberId(value.int()? as u64),

@@ -41,11 +41,17 @@ const STATIC: [(usize, &str, &str); 8] = [
 ];
 
 /// The dynamic table, the newest entry first.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 struct Table {
     entries: VecDeque<Field>,
     bytes: usize,
     bytes_max: usize,
+}
+
+impl Default for Table {
+    fn default() -> Table {
+        Table { entries: VecDeque::new(), bytes: 0, bytes_max: TABLE_BYTES }
+    }
 }
 
 impl Table {
@@ -64,14 +70,8 @@ impl Table {
     }
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Encoder(Table);
-
-impl Default for Encoder {
-    fn default() -> Encoder {
-        Encoder(Table { bytes_max: TABLE_BYTES, ..Table::default() })
-    }
-}
 
 impl Encoder {
     pub(crate) fn block(&mut self, rng: &mut Rng, fields: &[(&str, &str)]) -> Vec<u8> {
@@ -127,14 +127,8 @@ fn integer(value: usize, bits: u32, pattern: u8, out: &mut Vec<u8>) {
     out.push(rest as u8);
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Decoder(Table);
-
-impl Default for Decoder {
-    fn default() -> Decoder {
-        Decoder(Table { bytes_max: TABLE_BYTES, ..Table::default() })
-    }
-}
 
 impl Decoder {
     /// Decodes the fields of a block.

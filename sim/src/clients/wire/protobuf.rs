@@ -126,7 +126,7 @@ pub(crate) fn fields<'a>(
     Ok(())
 }
 
-pub(crate) fn varint(bytes: &[u8]) -> Result<(u64, &[u8]), Breach> {
+fn varint(bytes: &[u8]) -> Result<(u64, &[u8]), Breach> {
     let mut number = 0;
     for (place, byte) in bytes.iter().enumerate().take(10) {
         number |= u64::from(byte & 0x7f) << (7 * place);

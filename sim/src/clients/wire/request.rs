@@ -68,15 +68,13 @@ pub fn message(query: &Query, op: OpId) -> Vec<u8> {
 
 /// A message without the number of its request.
 pub(crate) fn untagged(query: &Query) -> Writer {
-    let mut out = match query {
-        Query::Range(read) => range(read),
-        Query::Write(Write::Put(write)) => put(write),
-        Query::Write(Write::DeleteRange(removal)) => delete_range(removal),
-        Query::Txn(all) => txn(all),
-        Query::Auth(query) => super::auth::message(query),
-        _ => Writer::default(),
-    };
+    let mut out = Writer::default();
     match query {
+        Query::Range(read) => return range(read),
+        Query::Write(Write::Put(write)) => return put(write),
+        Query::Write(Write::DeleteRange(removal)) => return delete_range(removal),
+        Query::Txn(all) => return txn(all),
+        Query::Auth(query) => return super::auth::message(query),
         Query::Write(Write::Compact { revision, physical }) => {
             out.int(1, *revision).flag(2, *physical);
         }

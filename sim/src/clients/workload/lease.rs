@@ -4,7 +4,6 @@
 //! than a second left, it revokes the lease, and all others grant it again. So the log may contain
 //! the new lease before the leader proposes the end of the old one.
 
-use bytes::Bytes;
 use holdfast_core::api::query::{Query, Write};
 use holdfast_core::api::request::Put;
 use holdfast_core::id::LeaseId;
@@ -95,12 +94,6 @@ fn grant(client: &mut Client, mix: &WorkMix) -> Query {
 
 fn attach(client: &mut Client, mix: &WorkMix, lease: LeaseId) -> Query {
     let key = format!("{PREFIX}{}/{}", lease.0, client.rng.below(4));
-    Query::Write(Write::Put(Put {
-        key: Bytes::from(key),
-        value: client.value(mix.value_bytes_max.min(64)),
-        lease,
-        prev_kv: false,
-        ignore_value: false,
-        ignore_lease: false,
-    }))
+    let value = client.value(mix.value_bytes_max.min(64));
+    Query::Write(Write::Put(Put { key: key.into(), value, lease, ..Put::default() }))
 }

@@ -200,7 +200,7 @@ fn created(lease: LeaseId, revision: i64) -> Compare {
 }
 
 fn put(key: Bytes, value: Bytes, lease: LeaseId) -> TxnOp {
-    TxnOp::Put(Put { key, value, lease, prev_kv: false, ignore_value: false, ignore_lease: false })
+    TxnOp::Put(Put { key, value, lease, ..Put::default() })
 }
 
 /// What an outcome says about the lock. `None` if the request was not for the lock, or its result

@@ -13,7 +13,6 @@ use holdfast_core::api::query::{Query, Write};
 use holdfast_core::api::request::{
     Compare, CompareResult, CompareTarget, DeleteRange, KeyRange, Put, Range, RangeEnd, Txn, TxnOp,
 };
-use holdfast_core::id::LeaseId;
 
 use super::Client;
 use crate::hardware::clock::Moment;
@@ -74,14 +73,7 @@ fn draw_clone(client: &mut Client, epoch: u64) -> Query {
 fn put(client: &mut Client, key: Bytes) -> Put {
     client.values += 1;
     let number = client.number as u64 * 1_000_000 + client.values;
-    Put {
-        key,
-        value: Bytes::from(number.to_string()),
-        lease: LeaseId::NONE,
-        prev_kv: false,
-        ignore_value: false,
-        ignore_lease: false,
-    }
+    Put { key, value: number.to_string().into(), ..Put::default() }
 }
 
 /// A comparison that holds if the register is empty, or if it has a value that a client may have

@@ -12,17 +12,15 @@ use holdfast_core::api::request::{Identity, Op};
 use holdfast_core::id::RequestId;
 
 use crate::clients::history::{OpId, Outcome, Record};
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 /// This checker needs no state, because the model keeps all past states of the users.
 pub(in crate::laws) struct Rights;
 
 impl Checker for Rights {
-    fn id(&self) -> &'static str {
-        "A1"
-    }
+    const ID: &'static str = "A1";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         match seen {
             Seen::Committed { id, who, op, .. } => check_identity(scene, *id, who, op),
             Seen::Returned { op } => {
@@ -46,7 +44,7 @@ fn is_about_rights(rejection: Rejection) -> bool {
 }
 
 /// Checks that a command has the identity of its client, and an auth revision that has existed.
-fn check_identity(scene: &Scene<'_>, id: RequestId, who: &Identity, op: &Op) -> Result<(), String> {
+fn check_identity(scene: &Scene<'_>, id: RequestId, who: &Identity, op: &Op) -> Verdict {
     let Some(request) = scene.requests.ops.get(&id) else {
         return Ok(()); // R8 checks the commands of the cluster itself
     };
@@ -70,7 +68,7 @@ fn check_identity(scene: &Scene<'_>, id: RequestId, who: &Identity, op: &Op) -> 
     Ok(())
 }
 
-fn check_outcome(scene: &Scene<'_>, op: OpId, record: &Record) -> Result<(), String> {
+fn check_outcome(scene: &Scene<'_>, op: OpId, record: &Record) -> Verdict {
     if matches!(record.query, Query::Auth(AuthQuery::Authenticate { .. })) {
         return Ok(());
     }

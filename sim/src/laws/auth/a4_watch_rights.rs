@@ -19,7 +19,7 @@ use holdfast_core::api::rejection::Rejection;
 
 use crate::clients::workload::watch::{Notice, ReceivedEvent, WatchSpec, WatcherId};
 use crate::laws::possible_states::{Newest, PossibleStates};
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 use crate::model::auth::Users;
 
 /// A request to create a watcher.
@@ -39,11 +39,9 @@ pub(in crate::laws) struct WatchRights {
 }
 
 impl Checker for WatchRights {
-    fn id(&self) -> &'static str {
-        "A4"
-    }
+    const ID: &'static str = "A4";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         let waiting = self.asked.values_mut().flat_map(|(_, asked)| asked);
         let all = waiting.chain(self.created.values_mut());
         self.newest.see(seen, all.map(|asked| &mut asked.span));
@@ -73,12 +71,7 @@ impl Checker for WatchRights {
 }
 
 impl WatchRights {
-    fn judged(
-        &mut self,
-        scene: &Scene<'_>,
-        spec: &WatchSpec,
-        refusal: Option<&str>,
-    ) -> Result<(), String> {
+    fn judged(&mut self, scene: &Scene<'_>, spec: &WatchSpec, refusal: Option<&str>) -> Verdict {
         let first = self.asked.get_mut(&spec.id.0).and_then(|(_, asked)| asked.pop_front());
         let Some(asked) = first.filter(|asked| asked.spec == *spec) else {
             return Err(format!("{:?} is judged and was not asked for", spec.id));
@@ -108,7 +101,7 @@ impl WatchRights {
         scene: &Scene<'_>,
         spec: &WatchSpec,
         events: &[ReceivedEvent],
-    ) -> Result<(), String> {
+    ) -> Verdict {
         let (user, first, last) = self.life_of(scene, spec)?;
         let newest = events.iter().map(|event| event.revision).max().unwrap_or_default();
         let written = scene.model.steps().partition_point(|step| step.revision < newest) + 1;
@@ -122,7 +115,7 @@ impl WatchRights {
         ))
     }
 
-    fn check_end(&self, scene: &Scene<'_>, spec: &WatchSpec) -> Result<(), String> {
+    fn check_end(&self, scene: &Scene<'_>, spec: &WatchSpec) -> Verdict {
         let (user, first, last) = self.life_of(scene, spec)?;
         scene.compared();
         let denies = |users: &Users| !users.has_user(user) || !users.may_read(user, &spec.keys);

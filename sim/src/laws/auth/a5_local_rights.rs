@@ -14,7 +14,7 @@ use holdfast_core::api::rejection::Rejection;
 
 use crate::clients::history::{OpId, Outcome};
 use crate::laws::possible_states::{Newest, PossibleStates};
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 use crate::model::Model;
 
 #[derive(Default)]
@@ -24,11 +24,9 @@ pub(in crate::laws) struct LocalRights {
 }
 
 impl Checker for LocalRights {
-    fn id(&self) -> &'static str {
-        "A5"
-    }
+    const ID: &'static str = "A5";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         self.newest.see(seen, self.asked.values_mut());
         match seen {
             Seen::Asked { op } if is_judged(&scene.history.record(*op).query) => {
@@ -86,12 +84,7 @@ fn may(model: &Model, steps: usize, user: &str, query: &Query) -> bool {
 }
 
 impl LocalRights {
-    fn check_rights(
-        &self,
-        scene: &Scene<'_>,
-        op: OpId,
-        span: PossibleStates,
-    ) -> Result<(), String> {
+    fn check_rights(&self, scene: &Scene<'_>, op: OpId, span: PossibleStates) -> Verdict {
         let record = scene.history.record(op);
         let user = record.user.as_deref().unwrap_or_default();
         let allowed = match &record.outcome {

@@ -17,7 +17,7 @@ use holdfast_core::api::request::Op;
 use holdfast_core::id::RequestId;
 
 use crate::clients::history::{Outcome, Record};
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 #[derive(Default)]
 pub(in crate::laws) struct Logins {
@@ -36,16 +36,12 @@ enum Password {
 }
 
 impl Checker for Logins {
-    fn id(&self) -> &'static str {
-        "A6"
-    }
+    const ID: &'static str = "A6";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         match seen {
-            Seen::Committed { id, op: Op::Auth(op), step, .. } => {
-                if scene.model.steps()[*step].verdict.is_ok() {
-                    self.follow(scene, *id, op, step + 1);
-                }
+            Seen::Committed { id, op: Op::Auth(op), step, .. } if scene.is_done(*step) => {
+                self.follow(scene, *id, op, step + 1);
                 Ok(())
             }
             Seen::Returned { op } => {
@@ -96,7 +92,7 @@ impl Logins {
         record: &Record,
         name: &str,
         password: &Secret,
-    ) -> Result<(), String> {
+    ) -> Verdict {
         let is_right = |had: &Password| matches!(had, Password::Known(had) if had == password);
         let may_be_right = |had: &Password| is_right(had) || *had == Password::Unknown;
         match &record.outcome {
@@ -130,7 +126,7 @@ mod tests {
 
     /// The checker's verdict on a login of `u`, whose password changes from `x` to `y`. With
     /// `early`, the login is sent before the change. With `right`, the member accepts it.
-    fn verdict(password: &str, early: bool, right: bool) -> Result<(), String> {
+    fn verdict(password: &str, early: bool, right: bool) -> Verdict {
         let (mut trial, mut checker) = (Trial::default(), Logins::default());
         let name = || "u".to_owned();
         let mut sequence = 0;

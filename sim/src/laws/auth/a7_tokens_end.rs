@@ -33,7 +33,7 @@ use crate::clients::workload::watch::{Notice, WatcherId};
 use crate::config::TOKEN_TTL;
 use crate::hardware::clock::{Moment, RATE_TRUE};
 use crate::laws::possible_states::{Newest, PossibleStates};
-use crate::laws::{Checker, Scene, Seen, Terms};
+use crate::laws::{Checker, Scene, Seen, Terms, Verdict};
 
 /// Identifies a token by the command that issued it, as an index into the model's steps.
 type TokenId = usize;
@@ -110,11 +110,9 @@ pub(in crate::laws) struct TokensEnd {
 }
 
 impl Checker for TokensEnd {
-    fn id(&self) -> &'static str {
-        "A7"
-    }
+    const ID: &'static str = "A7";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         if !scene.swarm.work.users {
             return Ok(());
         }
@@ -122,9 +120,7 @@ impl Checker for TokensEnd {
         let open = self.calls.values_mut().chain(self.watches.values_mut());
         self.newest.see(seen, open.map(|one| &mut one.span));
         match seen {
-            Seen::Committed { op: Op::Auth(op), step, at, .. }
-                if scene.model.steps()[*step].verdict.is_ok() =>
-            {
+            Seen::Committed { op: Op::Auth(op), step, at, .. } if scene.is_done(*step) => {
                 self.follow_log(scene, op, *step, at.index);
             }
             Seen::Asked { op } => {
@@ -283,12 +279,7 @@ impl TokensEnd {
     }
 
     /// Checks the member's decision on a token. `taken` is whether it was accepted, or `None` if unknown.
-    fn check_token(
-        &mut self,
-        scene: &Scene<'_>,
-        of: &Use,
-        taken: Option<bool>,
-    ) -> Result<(), String> {
+    fn check_token(&mut self, scene: &Scene<'_>, of: &Use, taken: Option<bool>) -> Verdict {
         let Some(taken) = taken else { return Ok(()) };
         let (first, last) = self.newest.close(scene, of.span).into_inner();
         if !scene.model.users_between(first, last).all(|users| users.enabled()) {
@@ -339,7 +330,8 @@ impl TokensEnd {
     fn prolong(&mut self, scene: &Scene<'_>, of: &Use) {
         let edges = self.taken.iter_mut().filter(|((.., token), _)| *token == of.token);
         for known in edges.map(|(_, known)| known).chain(self.given.get_mut(&of.token)) {
-            if known.member == of.member && scene.now < known.asked.after(shortest(scene)) {
+            if known.member == of.member && scene.now < known.asked.after(scene.shortest(TOKEN_TTL))
+            {
                 known.asked = known.asked.max(of.asked);
             }
         }
@@ -349,7 +341,7 @@ impl TokensEnd {
     fn must_take(&self, scene: &Scene<'_>, id: TokenId, known: &Known, of: &Use) -> bool {
         let later = self.changes.iter().rev().take_while(|step| **step >= known.steps);
         (known.member, known.life) == (of.member, of.memory.life)
-            && scene.now < known.asked.after(shortest(scene))
+            && scene.now < known.asked.after(scene.shortest(TOKEN_TTL))
             && later.copied().all(|step| step == id)
     }
 }
@@ -366,9 +358,4 @@ fn held(terms: &dyn Terms, had: Index, term: Option<Term>) -> Index {
 /// The true time that a token's TTL lasts on the slowest clock.
 fn longest(scene: &Scene<'_>) -> Duration {
     TOKEN_TTL * RATE_TRUE as u32 / scene.slowest as u32
-}
-
-/// The true time that a token's TTL lasts on the fastest clock.
-fn shortest(scene: &Scene<'_>) -> Duration {
-    TOKEN_TTL * RATE_TRUE as u32 / scene.swarm.rate_max() as u32
 }

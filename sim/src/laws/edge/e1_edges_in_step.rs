@@ -9,18 +9,16 @@ use std::collections::BTreeMap;
 
 use holdfast_core::id::{Index, Term};
 
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 /// For each running member: the edge that last checked its mailbox, with that edge's last entry and term.
 #[derive(Default)]
 pub(in crate::laws) struct EdgesInStep(BTreeMap<usize, (usize, Index, Term)>);
 
 impl Checker for EdgesInStep {
-    fn id(&self) -> &'static str {
-        "E1"
-    }
+    const ID: &'static str = "E1";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         match *seen {
             Seen::Booted { member, .. } => drop(self.0.remove(&member)),
             Seen::EdgeLooked { member, edge, applied, term } => {

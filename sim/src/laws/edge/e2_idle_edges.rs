@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 /// An edge that was woken runs well within this time.
 const SOON: Duration = Duration::from_secs(1);
@@ -13,11 +13,9 @@ const SOON: Duration = Duration::from_secs(1);
 pub(in crate::laws) struct IdleEdges;
 
 impl Checker for IdleEdges {
-    fn id(&self) -> &'static str {
-        "E2"
-    }
+    const ID: &'static str = "E2";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         let Seen::EdgeWaits { member, edge, until, kept, used } = seen else { return Ok(()) };
         let Some(file) = kept.iter().find(|file| !used.contains(file)) else { return Ok(()) };
         scene.compared();

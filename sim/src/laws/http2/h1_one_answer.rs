@@ -10,8 +10,8 @@ use crate::clients::http2::{Kind, Note};
 use crate::clients::wire::frame;
 use crate::clients::wire::frame::Frame;
 use crate::clients::wire::hpack::Field;
-use crate::hardware::clock::{Moment, RATE_TRUE};
-use crate::laws::{Checker, Scene, Seen};
+use crate::hardware::clock::Moment;
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 #[derive(Default)]
 pub(in crate::laws) struct OneAnswer {
@@ -35,11 +35,9 @@ struct Stream {
 }
 
 impl Checker for OneAnswer {
-    fn id(&self) -> &'static str {
-        "H1"
-    }
+    const ID: &'static str = "H1";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         match seen {
             Seen::Damaged { member } => drop(self.healed.insert(*member, Moment::NEVER)),
             Seen::Healed { member } => drop(self.healed.insert(*member, scene.now)),
@@ -56,10 +54,8 @@ impl Checker for OneAnswer {
                 streams.insert(*stream, Stream::new(*kind, scene.now));
             }
             Note::Timeout(stream, timeout) => {
-                let shortest = *timeout * RATE_TRUE as u32 / scene.swarm.rate_max() as u32;
-                streams
-                    .entry(*stream)
-                    .and_modify(|stream| stream.deadline = scene.now.after(shortest));
+                let deadline = scene.now.after(scene.shortest(*timeout));
+                streams.entry(*stream).and_modify(|stream| stream.deadline = deadline);
             }
             Note::Reset(stream) => {
                 if let Some(stream) = streams.get_mut(stream) {
@@ -102,7 +98,7 @@ impl Stream {
     }
 
     /// `healed` is the end of the member's last damage, if it has had any.
-    fn take(&mut self, frame: &Frame, now: Moment, healed: Option<Moment>) -> Result<(), String> {
+    fn take(&mut self, frame: &Frame, now: Moment, healed: Option<Moment>) -> Verdict {
         match frame {
             // After the end of an answer, the server may ask the client to stop sending.
             Frame::Reset { reason: 0, .. } if self.over => Ok(()),
@@ -149,7 +145,7 @@ impl Stream {
         }
     }
 
-    fn headers(&mut self, fields: &[Field], end: bool) -> Result<(), String> {
+    fn headers(&mut self, fields: &[Field], end: bool) -> Verdict {
         let one = |name: &str| {
             let mut all = fields.iter().filter(|(known, _)| known == name).map(|(_, value)| value);
             (all.next().map(String::as_str), all.next().is_some())

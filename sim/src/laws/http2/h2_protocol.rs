@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::clients::http2::Note;
 use crate::clients::wire::frame;
 use crate::clients::wire::frame::Frame;
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 /// The state of each connection, as its client knows it.
 #[derive(Default)]
@@ -49,11 +49,9 @@ struct Stream {
 }
 
 impl Checker for Protocol {
-    fn id(&self) -> &'static str {
-        "H2"
-    }
+    const ID: &'static str = "H2";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         let Seen::Line { connection, member, note } = seen else { return Ok(()) };
         if **note == Note::Closed {
             self.0.remove(connection);
@@ -118,7 +116,7 @@ impl Line {
         }
     }
 
-    fn heard(&mut self, frame: &Frame) -> Result<(), String> {
+    fn heard(&mut self, frame: &Frame) -> Verdict {
         match frame {
             Frame::SettingsAck => match self.awaited.pop_front() {
                 Some(Awaited::Settings(window)) => {
@@ -167,7 +165,7 @@ impl Line {
         }
     }
 
-    fn reset(&mut self, id: u32) -> Result<(), String> {
+    fn reset(&mut self, id: u32) -> Verdict {
         let stream = self.streams.get_mut(&id).ok_or(format!("stream {id} was never begun"))?;
         if std::mem::replace(&mut stream.reset, true) {
             return Err(format!("stream {id} is reset twice"));

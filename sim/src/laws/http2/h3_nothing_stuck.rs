@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::clients::http2::{Kind, Note};
 use crate::clients::wire::frame::Frame;
 use crate::hardware::clock::Moment;
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 /// Without faults, a server answers within this time.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -27,11 +27,9 @@ struct Line {
 }
 
 impl Checker for NothingStuck {
-    fn id(&self) -> &'static str {
-        "H3"
-    }
+    const ID: &'static str = "H3";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         match seen {
             Seen::Line { connection, member, note } => {
                 if **note == Note::Closed {
@@ -92,7 +90,7 @@ impl Line {
         }
     }
 
-    fn owed(&self, now: Moment) -> Result<(), String> {
+    fn owed(&self, now: Moment) -> Verdict {
         let old = |since: &Moment| now.since(*since) >= PATIENCE;
         if let Some((stream, since)) = self.calls.iter().find(|(_, since)| old(since)) {
             return Err(format!("stream {stream}, of {since}, has no end"));

@@ -18,7 +18,7 @@ use holdfast_core::store::View;
 
 use crate::clients::history::OpId;
 use crate::laws::state_comparison::all_keys;
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 /// The member and the revision of each physical compaction that is in the log and has no answer
 /// yet.
@@ -26,11 +26,9 @@ use crate::laws::{Checker, Scene, Seen};
 pub(in crate::laws) struct CarriedOut(BTreeMap<OpId, (usize, Revision)>);
 
 impl Checker for CarriedOut {
-    fn id(&self) -> &'static str {
-        "K10"
-    }
+    const ID: &'static str = "K10";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         match seen {
             Seen::Replied { op } if scene.swarm.transport.is_none() => {
                 let record = scene.history.record(*op);
@@ -74,7 +72,7 @@ impl Checker for CarriedOut {
     }
 }
 
-fn is_carried_out(view: &dyn View, revision: Revision) -> Result<(), String> {
+fn is_carried_out(view: &dyn View, revision: Revision) -> Verdict {
     let compacted = view.mark().compacted;
     if compacted < revision {
         return Err(format!("reads go back to {compacted}"));

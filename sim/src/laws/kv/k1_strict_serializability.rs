@@ -17,17 +17,15 @@ use holdfast_core::api::rejection::Rejection;
 use holdfast_core::id::Revision;
 
 use crate::clients::history::{OpId, Outcome, Record};
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 /// This checker needs no state, because `Scene` has the log and the revisions that clients know.
 pub(in crate::laws) struct StrictSerializability;
 
 impl Checker for StrictSerializability {
-    fn id(&self) -> &'static str {
-        "K1"
-    }
+    const ID: &'static str = "K1";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         let Seen::Returned { op } = seen else { return Ok(()) };
         let record = scene.history.record(*op);
         let checked = match &record.outcome {
@@ -41,12 +39,7 @@ impl Checker for StrictSerializability {
     }
 }
 
-fn check_answer(
-    scene: &Scene<'_>,
-    op: OpId,
-    record: &Record,
-    answer: &Answer,
-) -> Result<(), String> {
+fn check_answer(scene: &Scene<'_>, op: OpId, record: &Record, answer: &Answer) -> Verdict {
     match &record.query {
         Query::Range(range) if range.serializable => Ok(()),
         Query::RangePiece(_) => Ok(()),
@@ -89,7 +82,7 @@ fn check_answer(
 
 /// Checks that the revision of a linearizable read exists, and is not older than the revisions that
 /// clients knew before.
-fn read_at(scene: &Scene<'_>, record: &Record, answer: &Answer) -> Result<(), String> {
+fn read_at(scene: &Scene<'_>, record: &Record, answer: &Answer) -> Verdict {
     scene.compared();
     let revision = answer.header.revision;
     if revision < record.floor {
@@ -98,7 +91,7 @@ fn read_at(scene: &Scene<'_>, record: &Record, answer: &Answer) -> Result<(), St
     exists(scene, revision)
 }
 
-fn exists(scene: &Scene<'_>, revision: Revision) -> Result<(), String> {
+fn exists(scene: &Scene<'_>, revision: Revision) -> Verdict {
     let newest = scene.model.revision();
     if revision > newest {
         Err(format!("read at {revision}, the log ends at {newest}"))
@@ -107,12 +100,7 @@ fn exists(scene: &Scene<'_>, revision: Revision) -> Result<(), String> {
     }
 }
 
-fn check_write(
-    scene: &Scene<'_>,
-    op: OpId,
-    record: &Record,
-    answer: &Answer,
-) -> Result<(), String> {
+fn check_write(scene: &Scene<'_>, op: OpId, record: &Record, answer: &Answer) -> Verdict {
     scene.compared();
     let Some(place) = scene.requests.steps.get(&op) else {
         return Err("answered, but not in the log".into());
@@ -146,7 +134,7 @@ fn check_write(
     }
 }
 
-fn equal(expected: &AnswerBody, received: &AnswerBody) -> Result<(), String> {
+fn equal(expected: &AnswerBody, received: &AnswerBody) -> Verdict {
     if expected == received {
         Ok(())
     } else {
@@ -156,12 +144,7 @@ fn equal(expected: &AnswerBody, received: &AnswerBody) -> Result<(), String> {
 
 /// Checks that the model refuses the command for the same reason. The refusal of a read must be
 /// justified in some state between the request and its answer.
-fn check_rejection(
-    scene: &Scene<'_>,
-    op: OpId,
-    record: &Record,
-    rejection: Rejection,
-) -> Result<(), String> {
+fn check_rejection(scene: &Scene<'_>, op: OpId, record: &Record, rejection: Rejection) -> Verdict {
     if matches!(record.query, Query::Auth(AuthQuery::Authenticate { .. })) {
         // Refused logins are left to A6.
         return Ok(());

@@ -18,8 +18,7 @@ pub(in crate::laws) struct RegisterSearch;
 pub struct Searched {
     /// Registers with at least two accesses.
     pub windows: u64,
-    /// Accesses to these registers.
-    pub accesses: u64,
+
     /// Registers whose search was given up, because it would take too long.
     pub undecided: u64,
 }
@@ -40,7 +39,7 @@ pub fn search_all(history: &History) -> Result<Searched, String> {
     let mut searched = Searched::default();
     for (key, accesses) in registers.into_iter().filter(|(_, accesses)| accesses.len() > 1) {
         searched.windows += 1;
-        searched.accesses += accesses.len() as u64;
+
         match search(&accesses) {
             Verdict::Legal => {}
             Verdict::Undecided => searched.undecided += 1,
@@ -56,9 +55,7 @@ pub fn search_all(history: &History) -> Result<Searched, String> {
 }
 
 impl Checker for RegisterSearch {
-    fn id(&self) -> &'static str {
-        "K1b"
-    }
+    const ID: &'static str = "K1b";
 
     fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
         match seen {

@@ -12,7 +12,7 @@ use holdfast_core::api::query::{Query, Write};
 use holdfast_core::id::{Revision, Term};
 
 use crate::clients::history::{OpId, Outcome};
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 /// The newest revision and term that one process of a member has answered with.
 #[derive(Clone, Copy, Default)]
@@ -31,11 +31,9 @@ pub(in crate::laws) struct MonotonicRevisions {
 }
 
 impl Checker for MonotonicRevisions {
-    fn id(&self) -> &'static str {
-        "K2"
-    }
+    const ID: &'static str = "K2";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         match seen {
             Seen::Asked { op } => {
                 if let Some(reported) = self.newest.get(&scene.history.record(*op).member) {
@@ -50,7 +48,7 @@ impl Checker for MonotonicRevisions {
 }
 
 impl MonotonicRevisions {
-    fn returned(&mut self, scene: &Scene<'_>, op: OpId) -> Result<(), String> {
+    fn returned(&mut self, scene: &Scene<'_>, op: OpId) -> Verdict {
         let before = self.asked.remove(&op);
         let record = scene.history.record(op);
         let Outcome::Answered(answer) = &record.outcome else { return Ok(()) };
@@ -100,18 +98,14 @@ mod tests {
 
     /// The checker's verdict on the last of a member's answers, which have these `revisions`. The
     /// store is at revision 3.
-    fn reported(revisions: &[i64]) -> Result<(), String> {
-        let (mut trial, mut checker) = (Trial::default(), MonotonicRevisions::default());
-        trial.commit(put("a", "x"));
-        trial.commit(put("a", "y"));
+    fn reported(revisions: &[i64]) -> Verdict {
+        let mut trial = Trial::after([put("a", "x"), put("a", "y")]);
+        let mut checker = MonotonicRevisions::default();
         let mut verdict = Ok(());
         for revision in revisions {
             verdict.expect("only the last is wrong");
-            let op = trial.ask(Query::Range(Range::of(all())));
-            trial.see(&mut checker, &Seen::Asked { op }).expect("anybody may ask");
-            let body = AnswerBody::Range(RangeAnswer::default());
-            trial.answer(op, answered(Revision(*revision), body));
-            verdict = trial.see(&mut checker, &Seen::Returned { op });
+            let outcome = answered(Revision(*revision), AnswerBody::Range(RangeAnswer::default()));
+            verdict = trial.returns(&mut checker, Query::Range(Range::of(all())), outcome);
         }
         verdict
     }
@@ -120,12 +114,9 @@ mod tests {
     fn the_term_in_the_answers_of_a_member_must_not_go_back() {
         let (mut trial, mut checker) = (Trial::default(), MonotonicRevisions::default());
         let mut reported = |term| {
-            let op = trial.ask(Query::Status);
-            trial.see(&mut checker, &Seen::Asked { op }).expect("anybody may ask");
             let body = AnswerBody::Status(Default::default());
             let header = Header { revision: Revision(1), term: Term(term) };
-            trial.answer(op, Outcome::Answered(Answer { header, body }));
-            trial.see(&mut checker, &Seen::Returned { op })
+            trial.returns(&mut checker, Query::Status, Outcome::Answered(Answer { header, body }))
         };
         reported(4).expect("it is the first");
         reported(5).expect("there was an election");

@@ -10,16 +10,14 @@ use holdfast_core::api::query::RangeAnswer;
 use holdfast_core::api::request::Range;
 
 use super::ranges::{AnsweredRange, answered_ranges};
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 pub(in crate::laws) struct RangeOptions;
 
 impl Checker for RangeOptions {
-    fn id(&self) -> &'static str {
-        "K3"
-    }
+    const ID: &'static str = "K3";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         let Seen::Returned { op } = seen else { return Ok(()) };
         for AnsweredRange { range, answer, expected } in answered_ranges(scene, *op) {
             if range.revision <= 0 {
@@ -36,7 +34,7 @@ pub(in crate::laws) fn check(
     range: &Range,
     answer: &RangeAnswer,
     expected: &RangeAnswer,
-) -> Result<(), String> {
+) -> Verdict {
     let (found, wanted) = (answer.kvs.len(), expected.kvs.len());
     if answer.count != expected.count {
         return Err(format!("counts {}, the oracle {}", answer.count, expected.count));
@@ -60,9 +58,12 @@ pub(in crate::laws) fn check(
 mod tests {
     use holdfast_core::api::query::{AnswerBody, Query};
     use holdfast_core::api::request::{KeyRange, RangeEnd, SortOrder, SortTarget};
+    use holdfast_core::id::Revision;
 
     use super::*;
     use crate::laws::trial::{Trial, answered, key, put};
+
+    const NEWEST: Revision = Revision(5);
 
     fn all() -> Range {
         Range::of(KeyRange { start: key("a"), end: RangeEnd::Open })
@@ -70,21 +71,17 @@ mod tests {
 
     /// The keys `a`, `b` and `c`, which have the versions 2, 1 and 1.
     fn trial() -> Trial {
-        let mut trial = Trial::default();
-        for name in ["a", "b", "c", "a"] {
-            trial.commit(put(name, "x"));
-        }
-        trial
+        Trial::after(["a", "b", "c", "a"].map(|name| put(name, "x")))
     }
 
     /// The checker's verdict if the answer to `range` is the model's answer to `instead`.
-    fn verdict(range: Range, instead: &Range) -> Result<(), String> {
-        let mut trial = trial();
-        let (revision, answer) =
-            (trial.model.revision(), trial.model.range(trial.model.revision(), instead));
-        let op = trial.ask(Query::Range(range));
-        trial.answer(op, answered(revision, AnswerBody::Range(answer)));
-        trial.see(&mut RangeOptions, &Seen::Returned { op })
+    fn verdict(range: Range, instead: &Range) -> Verdict {
+        judge(range, trial().model.range(NEWEST, instead))
+    }
+
+    fn judge(range: Range, answer: RangeAnswer) -> Verdict {
+        let outcome = answered(NEWEST, AnswerBody::Range(answer));
+        trial().returns(&mut RangeOptions, Query::Range(range), outcome)
     }
 
     #[test]
@@ -119,14 +116,8 @@ mod tests {
 
     #[test]
     fn a_range_that_its_limit_cuts_short_must_set_more() {
-        let (range, mut answer) = (Range { limit: 2, ..all() }, RangeAnswer::default());
-        let mut trial = trial();
-        answer.clone_from(&trial.model.range(trial.model.revision(), &range));
-        answer.more = false;
-        let op = trial.ask(Query::Range(range));
-        let revision = trial.model.revision();
-        trial.answer(op, answered(revision, AnswerBody::Range(answer)));
-        let verdict = trial.see(&mut RangeOptions, &Seen::Returned { op });
-        assert!(verdict.is_err_and(|what| what.contains("more")));
+        let range = Range { limit: 2, ..all() };
+        let answer = RangeAnswer { more: false, ..trial().model.range(NEWEST, &range) };
+        assert!(judge(range, answer).is_err_and(|what| what.contains("more")));
     }
 }

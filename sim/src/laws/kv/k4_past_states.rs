@@ -3,16 +3,14 @@
 use holdfast_core::api::query::{AnswerBody, Query};
 
 use crate::clients::history::Outcome;
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 pub(in crate::laws) struct PastStates;
 
 impl Checker for PastStates {
-    fn id(&self) -> &'static str {
-        "K4"
-    }
+    const ID: &'static str = "K4";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         let Seen::Returned { op } = seen else { return Ok(()) };
         let record = scene.history.record(*op);
         let Outcome::Answered(answer) = &record.outcome else { return Ok(()) };
@@ -47,15 +45,11 @@ mod tests {
 
     /// The checker's verdict on an answer whose header has revision `received`, and whose keys are
     /// those of revision `shown`.
-    fn read(received: i64, shown: i64) -> Result<(), String> {
-        let mut trial = Trial::default();
-        trial.commit(put("a", "x"));
-        trial.commit(put("a", "y"));
+    fn read(received: i64, shown: i64) -> Verdict {
+        let mut trial = Trial::after([put("a", "x"), put("a", "y")]);
         let range = Range { serializable: true, ..Range::of(all()) };
         let body = AnswerBody::Range(trial.model.range(Revision(shown), &range));
-        let op = trial.ask(Query::Range(range));
-        trial.answer(op, answered(Revision(received), body));
-        trial.see(&mut PastStates, &Seen::Returned { op })
+        trial.returns(&mut PastStates, Query::Range(range), answered(Revision(received), body))
     }
 
     #[test]

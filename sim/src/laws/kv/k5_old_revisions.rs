@@ -20,7 +20,7 @@ use holdfast_core::id::Revision;
 use super::k3_range_options;
 use super::ranges::{answered_ranges, named};
 use crate::clients::history::{OpId, Outcome, Record};
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 #[derive(Default)]
 pub(in crate::laws) struct OldRevisions {
@@ -31,11 +31,9 @@ pub(in crate::laws) struct OldRevisions {
 }
 
 impl Checker for OldRevisions {
-    fn id(&self) -> &'static str {
-        "K5"
-    }
+    const ID: &'static str = "K5";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         match seen {
             Seen::Booted { member, view, .. } | Seen::Published { member, view, .. } => {
                 self.applied.insert(*member, view.mark().revision);
@@ -70,7 +68,7 @@ fn check_answer(
     op: OpId,
     record: &Record,
     sent_at: Option<Revision>,
-) -> Result<(), String> {
+) -> Verdict {
     if let Some(place) = scene.requests.steps.get(&op) {
         scene.compared();
         if let Err(refusal) = &scene.model.steps()[*place].verdict {
@@ -101,7 +99,7 @@ fn check_answer(
 
 /// Checks the refusal of a read at the newest revision. Only a RangeStream may be refused, and only
 /// if a compaction passes its revision before the last message is read.
-fn check_overtaken(scene: &Scene<'_>, record: &Record, rejection: Rejection) -> Result<(), String> {
+fn check_overtaken(scene: &Scene<'_>, record: &Record, rejection: Rejection) -> Verdict {
     if !matches!(rejection, Rejection::Compacted | Rejection::FutureRevision) {
         return Ok(());
     }
@@ -138,7 +136,7 @@ fn check_refusal(
     record: &Record,
     named: &[i64],
     rejection: Rejection,
-) -> Result<(), String> {
+) -> Verdict {
     if !matches!(rejection, Rejection::Compacted | Rejection::FutureRevision) {
         return Ok(());
     }
@@ -178,29 +176,25 @@ mod tests {
 
     /// Revisions 2 to 6, compacted at revision 4.
     fn trial() -> Trial {
-        let mut trial = Trial::default();
-        for name in ["a", "b", "c", "a", "b"] {
-            trial.commit(put(name, "x"));
-        }
+        let mut trial = Trial::after(["a", "b", "c", "a", "b"].map(|name| put(name, "x")));
         trial.commit(Op::Compact { revision: Revision(4) });
         trial
     }
 
     /// The checker's verdict on a read at revision `asked` that returns the state of revision
     /// `shown`.
-    fn read(asked: i64, shown: i64) -> Result<(), String> {
+    fn read(asked: i64, shown: i64) -> Verdict {
         let mut trial = trial();
         let body = AnswerBody::Range(trial.model.range(Revision(6), &at(shown)));
-        let op = trial.ask(Query::Range(at(asked)));
-        trial.answer(op, answered(Revision(6), body));
-        trial.see(&mut OldRevisions::default(), &Seen::Returned { op })
+        trial.returns(
+            &mut OldRevisions::default(),
+            Query::Range(at(asked)),
+            answered(Revision(6), body),
+        )
     }
 
-    fn refused(query: Query, rejection: Rejection) -> Result<(), String> {
-        let mut trial = trial();
-        let op = trial.ask(query);
-        trial.answer(op, Outcome::Rejected(rejection));
-        trial.see(&mut OldRevisions::default(), &Seen::Returned { op })
+    fn refused(query: Query, rejection: Rejection) -> Verdict {
+        trial().returns(&mut OldRevisions::default(), query, Outcome::Rejected(rejection))
     }
 
     #[test]

@@ -13,16 +13,14 @@ use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::request::{KeyRange, Op, Txn, TxnOp};
 
 use crate::clients::history::Outcome;
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 pub(in crate::laws) struct DuplicateKeys;
 
 impl Checker for DuplicateKeys {
-    fn id(&self) -> &'static str {
-        "K6"
-    }
+    const ID: &'static str = "K6";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         match seen {
             Seen::Committed { op: Op::Txn(txn), .. } if writes_twice(txn) => {
                 Err(format!("is applied, and may write a key twice: {txn:?}"))
@@ -38,7 +36,7 @@ impl Checker for DuplicateKeys {
     }
 }
 
-fn check(scene: &Scene<'_>, txn: &Txn, outcome: &Outcome) -> Result<(), String> {
+fn check(scene: &Scene<'_>, txn: &Txn, outcome: &Outcome) -> Verdict {
     let twice = writes_twice(txn);
     let judged = match outcome {
         Outcome::Answered(_) => true,
@@ -123,11 +121,8 @@ mod tests {
         TxnOp::Txn(Box::new(txn(success, failure)))
     }
 
-    fn verdict(txn: &Txn, outcome: Outcome) -> Result<(), String> {
-        let mut trial = Trial::default();
-        let op = trial.ask(Query::Txn(txn.clone()));
-        trial.answer(op, outcome);
-        trial.see(&mut DuplicateKeys, &Seen::Returned { op })
+    fn verdict(txn: &Txn, outcome: Outcome) -> Verdict {
+        Trial::default().returns(&mut DuplicateKeys, Query::Txn(txn.clone()), outcome)
     }
 
     #[test]

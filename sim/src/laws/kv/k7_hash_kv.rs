@@ -10,18 +10,16 @@ use holdfast_core::id::Revision;
 use holdfast_core::mvcc::hash::KvHash;
 
 use crate::clients::history::Outcome;
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 /// The model's hashes, by revision and compacted revision.
 #[derive(Default)]
 pub(in crate::laws) struct HashKvChecker(BTreeMap<(Revision, Revision), u32>);
 
 impl Checker for HashKvChecker {
-    fn id(&self) -> &'static str {
-        "K7"
-    }
+    const ID: &'static str = "K7";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         let Seen::Returned { op } = seen else { return Ok(()) };
         let record = scene.history.record(*op);
         let Query::HashKv { revision: wanted } = record.query else { return Ok(()) };
@@ -63,12 +61,9 @@ mod tests {
     /// Writes `a`, `b`, `a` at revisions 2 to 4, and compacts at revision 3.
     #[test]
     fn a_hash_must_match_the_revision_and_the_compaction_that_it_names() {
-        let (mut trial, mut checker) = (Trial::default(), HashKvChecker::default());
-        for op in
-            [put("a", "x"), put("b", "x"), put("a", "y"), Op::Compact { revision: Revision(3) }]
-        {
-            trial.commit(op);
-        }
+        let compact = Op::Compact { revision: Revision(3) };
+        let mut trial = Trial::after([put("a", "x"), put("b", "x"), put("a", "y"), compact]);
+        let mut checker = HashKvChecker::default();
         let right =
             |revision, compacted| trial.model.hash_kv(Revision(revision), Revision(compacted));
         let (whole, kept, older, never) = (right(4, -1), right(4, 3), right(3, 3), right(4, 2));
@@ -78,10 +73,10 @@ mod tests {
         );
         let mut received = |wanted, hash, revision, compacted| {
             let (revision, compacted) = (Revision(revision), Revision(compacted));
-            let op = trial.ask(Query::HashKv { revision: wanted });
+
             let body = AnswerBody::HashKv(KvHash { hash, compacted, revision });
-            trial.answer(op, answered(Revision(4), body));
-            trial.see(&mut checker, &Seen::Returned { op })
+            let query = Query::HashKv { revision: wanted };
+            trial.returns(&mut checker, query, answered(Revision(4), body))
         };
         received(4, whole, 4, -1).expect("it is from before the compaction");
         received(0, kept, 4, 3).expect("it is from after it");

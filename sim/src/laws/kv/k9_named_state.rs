@@ -25,8 +25,9 @@ use holdfast_core::support::rng::Rng;
 use crate::clients::history::{OpId, Outcome, Record};
 use crate::config::member_id;
 use crate::laws::possible_states::{Newest, PossibleStates};
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
+#[derive(Default)]
 pub(in crate::laws) struct NamedState {
     newest: Newest,
     asked: BTreeMap<OpId, PossibleStates>,
@@ -41,32 +42,17 @@ pub(in crate::laws) struct NamedState {
     damaged: BTreeSet<usize>,
 }
 
-impl Default for NamedState {
-    fn default() -> NamedState {
-        NamedState {
-            newest: Newest::default(),
-            asked: BTreeMap::new(),
-            leases: vec![(0, 0)],
-            filled: BTreeSet::new(),
-            filled_beside_etcd: BTreeSet::new(),
-            damaged: BTreeSet::new(),
-        }
-    }
-}
-
 impl Checker for NamedState {
-    fn id(&self) -> &'static str {
-        "K9"
-    }
+    const ID: &'static str = "K9";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         self.newest.see(seen, self.asked.values_mut());
         match seen {
             Seen::Committed {
                 op: Op::LeaseGrant { id, .. } | Op::LeaseRevoke { id } | Op::LeaseExpire { id, .. },
                 step,
                 ..
-            } if scene.model.steps()[*step].verdict.is_ok() => self.turn(*id, step + 1),
+            } if scene.is_done(*step) => self.turn(*id, step + 1),
             Seen::Full { member } => {
                 self.filled.insert(*member);
                 self.filled_beside_etcd.extend(scene.model.is_mixed().then_some(*member));
@@ -119,12 +105,7 @@ impl NamedState {
         self.leases.push((steps, before ^ mark(&lease_status(id))));
     }
 
-    fn check_state(
-        &self,
-        scene: &Scene<'_>,
-        record: &Record,
-        span: PossibleStates,
-    ) -> Result<(), String> {
+    fn check_state(&self, scene: &Scene<'_>, record: &Record, span: PossibleStates) -> Verdict {
         let Outcome::Answered(answer) = &record.outcome else { return Ok(()) };
         let revision = answer.header.revision;
         // As in etcd, member lists have no revision.
@@ -194,7 +175,8 @@ impl NamedState {
     fn lived(&self, leases: &Pairs, first: usize, last: usize) -> bool {
         let listed = leases.iter().fold(0, |listed, lease| listed ^ mark(lease));
         let later = self.leases.partition_point(|(since, _)| *since <= first);
-        let mut among = self.leases[later - 1..].iter().take_while(|(since, _)| *since <= last);
-        among.any(|(_, lived)| *lived == listed)
+        let then = self.leases[..later].last().map_or(0, |(_, lived)| *lived);
+        let mut among = self.leases[later..].iter().take_while(|(since, _)| *since <= last);
+        then == listed || among.any(|(_, lived)| *lived == listed)
     }
 }

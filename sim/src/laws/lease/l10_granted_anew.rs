@@ -12,7 +12,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
-use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_core::api::request::Op;
@@ -20,9 +19,9 @@ use holdfast_core::id::LeaseId;
 use holdfast_core::machine;
 use holdfast_core::store::View;
 
-use crate::hardware::clock::{Moment, RATE_TRUE};
+use crate::hardware::clock::Moment;
 use crate::laws::possible_states::Newest;
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict, seconds};
 
 /// The lifetime of one lease, from the command that grants it to the command that ends it.
 #[derive(Clone, Copy, Debug)]
@@ -42,11 +41,9 @@ pub(in crate::laws) struct GrantedAnew {
 }
 
 impl Checker for GrantedAnew {
-    fn id(&self) -> &'static str {
-        "L10"
-    }
+    const ID: &'static str = "L10";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         match seen {
             Seen::Committed { op, step, .. } => return self.follow_log(scene, op, *step),
             Seen::Published { member, view, .. } => {
@@ -67,8 +64,8 @@ impl Checker for GrantedAnew {
 }
 
 impl GrantedAnew {
-    fn follow_log(&mut self, scene: &Scene<'_>, op: &Op, step: usize) -> Result<(), String> {
-        let done = scene.model.steps()[step].verdict.is_ok();
+    fn follow_log(&mut self, scene: &Scene<'_>, op: &Op, step: usize) -> Verdict {
+        let done = scene.is_done(step);
         let (id, expires) = match op {
             Op::LeaseGrant { id, ttl } if done => {
                 let life = Life { granted: scene.now, ttl: *ttl, from: step + 1, to: usize::MAX };
@@ -89,8 +86,7 @@ impl GrantedAnew {
             return Ok(());
         }
         scene.compared();
-        let ttl = Duration::from_secs(u64::try_from(last.ttl).unwrap_or(0));
-        let shortest = ttl * RATE_TRUE as u32 / scene.swarm.rate_max() as u32;
+        let shortest = scene.shortest(seconds(last.ttl));
         match scene.now < last.granted.after(shortest) {
             true => Err(format!("lease {id} was granted anew and has expired too early: {last:?}")),
             false => Ok(()),
@@ -98,13 +94,7 @@ impl GrantedAnew {
     }
 
     /// Checks the TTL and the keys of a lease in a member's state after `steps` commands.
-    fn check(
-        &self,
-        scene: &Scene<'_>,
-        view: &dyn View,
-        steps: usize,
-        id: LeaseId,
-    ) -> Result<(), String> {
+    fn check(&self, scene: &Scene<'_>, view: &dyn View, steps: usize, id: LeaseId) -> Verdict {
         let lives = self.lives.get(&id).map_or(&[][..], |lives| &lives[..]);
         // A recovering member may publish a state from before the first grant of this id. In a
         // restored cluster, that state may have a lease with this id that came from the archive.

@@ -12,8 +12,8 @@ use holdfast_core::api::request::Op;
 use holdfast_core::id::LeaseId;
 
 use crate::clients::history::{Outcome, Record};
-use crate::hardware::clock::{Moment, RATE_TRUE};
-use crate::laws::{Checker, Scene, Seen};
+use crate::hardware::clock::Moment;
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 /// For each lease id: the time until which the lease must live, and when its previous lease ended.
 #[derive(Default)]
@@ -31,16 +31,13 @@ pub(in crate::laws) fn promise(scene: &Scene<'_>, record: &Record) -> Option<(Le
         return None;
     };
     let ttl = Duration::from_secs(u64::try_from(*ttl).ok().filter(|ttl| *ttl > 0)?);
-    let shortest = ttl * RATE_TRUE as u32 / scene.swarm.rate_max() as u32;
-    Some((*id, record.invoked.after(shortest)))
+    Some((*id, record.invoked.after(scene.shortest(ttl))))
 }
 
 impl Checker for NotEarly {
-    fn id(&self) -> &'static str {
-        "L1"
-    }
+    const ID: &'static str = "L1";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         match seen {
             Seen::Returned { op } => {
                 let record = scene.history.record(*op);
@@ -52,28 +49,24 @@ impl Checker for NotEarly {
                         *promised = (*promised).max(until);
                     }
                 }
-                Ok(())
             }
             Seen::Committed {
                 op: op @ (Op::LeaseRevoke { id } | Op::LeaseExpire { id, .. }),
                 step,
                 ..
-            } => {
-                if scene.model.steps()[*step].verdict.is_err() {
-                    return Ok(()); // the lease still exists
-                }
+            } if scene.is_done(*step) => {
                 self.ended.insert(id.0, scene.now);
                 let promised = self.promised.remove(&id.0);
                 let expired =
                     matches!(op, Op::LeaseExpire { .. }) && !scene.model.may_expire_early(*id);
                 let Some(until) = promised.filter(|_| expired) else { return Ok(()) };
                 scene.compared();
-                match scene.now < until {
-                    true => Err(format!("lease {id} was promised until {until}")),
-                    false => Ok(()),
+                if scene.now < until {
+                    return Err(format!("lease {id} was promised until {until}"));
                 }
             }
-            _ => Ok(()),
+            _ => {}
         }
+        Ok(())
     }
 }

@@ -15,7 +15,7 @@ use holdfast_core::id::LeaseId;
 use holdfast_core::node::fact::Fact;
 
 use crate::hardware::clock::{Moment, RATE_TRUE};
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict, seconds};
 
 #[derive(Default)]
 pub(in crate::laws) struct DoesExpire {
@@ -26,11 +26,9 @@ pub(in crate::laws) struct DoesExpire {
 }
 
 impl Checker for DoesExpire {
-    fn id(&self) -> &'static str {
-        "L2"
-    }
+    const ID: &'static str = "L2";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         match seen {
             Seen::Quiet => self.quiet = Some(scene.now),
             Seen::Elected { .. } => self.quiet = self.quiet.map(|_| scene.now),
@@ -39,15 +37,13 @@ impl Checker for DoesExpire {
                     *since = scene.now;
                 }
             }
-            Seen::Committed { op, step, .. } if scene.model.steps()[*step].verdict.is_ok() => {
-                match op {
-                    Op::LeaseGrant { id, ttl } => {
-                        self.leases.insert(*id, (*ttl, scene.now));
-                    }
-                    Op::LeaseExpire { id, .. } => return self.expired(scene, *id),
-                    _ => {}
+            Seen::Committed { op, step, .. } if scene.is_done(*step) => match op {
+                Op::LeaseGrant { id, ttl } => {
+                    self.leases.insert(*id, (*ttl, scene.now));
                 }
-            }
+                Op::LeaseExpire { id, .. } => return self.expired(scene, *id),
+                _ => {}
+            },
             Seen::Settled => {
                 scene.compared();
                 if !scene.model.leases().is_empty() {
@@ -62,12 +58,12 @@ impl Checker for DoesExpire {
 }
 
 impl DoesExpire {
-    fn expired(&mut self, scene: &Scene<'_>, id: LeaseId) -> Result<(), String> {
+    fn expired(&mut self, scene: &Scene<'_>, id: LeaseId) -> Verdict {
         let lease = self.leases.remove(&id);
         let (Some(quiet), Some((ttl, since))) = (self.quiet, lease) else { return Ok(()) };
         scene.compared();
         let slowest = scene.swarm.rates.iter().copied().fold(RATE_TRUE, u64::min);
-        let ttl = Duration::from_secs(u64::try_from(ttl).unwrap_or(0));
+        let ttl = seconds(ttl);
         let whole = (ttl + scene.swarm.limits.election_timeout) * RATE_TRUE as u32 / slowest as u32;
         let others = Duration::from_millis(100) * scene.model.leases().len() as u32;
         let latency = &scene.swarm.latency;

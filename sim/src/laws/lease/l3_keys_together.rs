@@ -7,7 +7,7 @@ use holdfast_core::api::request::Op;
 use holdfast_core::id::{LeaseId, Revision};
 use holdfast_core::store::View;
 
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 /// The end of a lease: the revision that it creates, and the keys that it deletes.
 struct Revocation {
@@ -25,11 +25,9 @@ pub(in crate::laws) struct KeysTogether {
 }
 
 impl Checker for KeysTogether {
-    fn id(&self) -> &'static str {
-        "L3"
-    }
+    const ID: &'static str = "L3";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         match seen {
             Seen::Committed {
                 op: Op::LeaseRevoke { id } | Op::LeaseExpire { id, .. },
@@ -37,15 +35,14 @@ impl Checker for KeysTogether {
                 ..
             } => {
                 self.note(scene, *id, *step);
-                Ok(())
             }
             Seen::Stopped { member } => {
                 self.checked.remove(member);
-                Ok(())
             }
-            Seen::Published { member, view, .. } => self.check(scene, *member, *view),
-            _ => Ok(()),
+            Seen::Published { member, view, .. } => self.check(scene, *member, *view)?,
+            _ => {}
         }
+        Ok(())
     }
 }
 
@@ -65,7 +62,7 @@ impl KeysTogether {
         self.revocations.entry(index).or_default().push(revocation);
     }
 
-    fn check(&mut self, scene: &Scene<'_>, member: usize, view: &dyn View) -> Result<(), String> {
+    fn check(&mut self, scene: &Scene<'_>, member: usize, view: &dyn View) -> Verdict {
         let applied = view.mark().applied.index.0;
         let checked = self.checked.insert(member, applied).unwrap_or(0);
         if applied <= checked {
@@ -79,7 +76,7 @@ impl KeysTogether {
 }
 
 impl Revocation {
-    fn check(&self, scene: &Scene<'_>, member: usize, view: &dyn View) -> Result<(), String> {
+    fn check(&self, scene: &Scene<'_>, member: usize, view: &dyn View) -> Verdict {
         for key in &self.keys {
             // Compaction may have removed the key, and a later command may have changed it again.
             let Some(row) = view.row(key) else { continue };

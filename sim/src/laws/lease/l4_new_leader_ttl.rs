@@ -6,13 +6,12 @@
 //! member's clock may have.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use holdfast_core::api::request::Op;
 use holdfast_core::id::{Index, LeaseId, Term};
 
-use crate::hardware::clock::{Moment, RATE_TRUE};
-use crate::laws::{Checker, Scene, Seen};
+use crate::hardware::clock::Moment;
+use crate::laws::{Checker, Scene, Seen, Verdict, seconds};
 
 #[derive(Default)]
 pub(in crate::laws) struct NewLeaderTtl {
@@ -31,21 +30,19 @@ struct Granted {
 }
 
 impl Checker for NewLeaderTtl {
-    fn id(&self) -> &'static str {
-        "L4"
-    }
+    const ID: &'static str = "L4";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         match seen {
             Seen::Elected { term, .. } => {
                 self.elected.insert(*term, scene.now);
                 Ok(())
             }
-            Seen::Committed { op: Op::LeaseGrant { id, ttl }, step, at, .. } => {
-                if scene.model.steps()[*step].verdict.is_ok() {
-                    let (when, ttl, at, notes) = (scene.now, *ttl, at.index, Vec::new());
-                    self.granted.insert(*id, Granted { when, ttl, at, notes });
-                }
+            Seen::Committed { op: Op::LeaseGrant { id, ttl }, step, at, .. }
+                if scene.is_done(*step) =>
+            {
+                let (when, ttl, at, notes) = (scene.now, *ttl, at.index, Vec::new());
+                self.granted.insert(*id, Granted { when, ttl, at, notes });
                 Ok(())
             }
             Seen::Committed { op: Op::LeaseCheckpoint(notes), at, .. } => {
@@ -57,16 +54,13 @@ impl Checker for NewLeaderTtl {
                 }
                 Ok(())
             }
-            Seen::Committed { op: Op::LeaseRevoke { id }, step, .. } => {
-                if scene.model.steps()[*step].verdict.is_ok() {
-                    self.granted.remove(id);
-                }
+            Seen::Committed { op: Op::LeaseRevoke { id }, step, .. } if scene.is_done(*step) => {
+                self.granted.remove(id);
                 Ok(())
             }
-            Seen::Committed { op: Op::LeaseExpire { id, .. }, step, at, .. } => {
-                if scene.model.steps()[*step].verdict.is_err() {
-                    return Ok(());
-                }
+            Seen::Committed { op: Op::LeaseExpire { id, .. }, step, at, .. }
+                if scene.is_done(*step) =>
+            {
                 let Some(granted) = self.granted.remove(id) else { return Ok(()) };
                 let elected =
                     self.elected.get(&at.term).filter(|_| !scene.model.may_expire_early(*id));
@@ -78,8 +72,7 @@ impl Checker for NewLeaderTtl {
                 // The state keeps at most the TTL, and the next leader adds the extension again.
                 let ttl = left.unwrap_or(granted.ttl).min(granted.ttl);
                 let granted = granted.when;
-                let shortest = Duration::from_secs(ttl.max(0) as u64) * RATE_TRUE as u32
-                    / scene.swarm.rate_max() as u32;
+                let shortest = scene.shortest(seconds(ttl));
                 let since = granted.max(*elected);
                 match scene.now < since.after(shortest) {
                     true => Err(format!(
@@ -108,7 +101,7 @@ mod tests {
 
     /// The checker's verdict if a lease of 3 s is granted at 1 s, a leader is elected at `elected`
     /// s, and the lease ends at `ended` s.
-    fn verdict(elected: u64, ended: u64, end: Op) -> Result<(), String> {
+    fn verdict(elected: u64, ended: u64, end: Op) -> Verdict {
         let (mut trial, mut checker) = (Trial::default(), NewLeaderTtl::default());
         let mut commit = |trial: &mut Trial, second, op: Op| {
             trial.now = Moment(second * 1_000_000_000);

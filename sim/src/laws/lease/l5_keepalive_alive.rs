@@ -12,7 +12,7 @@ use holdfast_core::api::request::Op;
 use holdfast_core::id::{LeaseId, Revision};
 
 use crate::clients::history::Outcome;
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 /// The lifetime of one lease: the numbers of commands at its grant and at its end.
 #[derive(Clone, Copy, Debug)]
@@ -28,18 +28,13 @@ struct Life {
 pub(in crate::laws) struct KeepaliveAlive(BTreeMap<LeaseId, Vec<Life>>);
 
 impl Checker for KeepaliveAlive {
-    fn id(&self) -> &'static str {
-        "L5"
-    }
+    const ID: &'static str = "L5";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         match seen {
-            Seen::Committed { op: Op::LeaseGrant { id, .. }, step, .. } => {
-                if scene.model.steps()[*step].verdict.is_ok() {
-                    let life = Life { from: step + 1, to: usize::MAX, end: None };
-                    self.0.entry(*id).or_default().push(life);
-                }
-                Ok(())
+            Seen::Committed { op: Op::LeaseGrant { id, .. }, step, .. } if scene.is_done(*step) => {
+                let life = Life { from: step + 1, to: usize::MAX, end: None };
+                self.0.entry(*id).or_default().push(life);
             }
             Seen::Committed {
                 op: Op::LeaseRevoke { id } | Op::LeaseExpire { id, .. },
@@ -53,7 +48,6 @@ impl Checker for KeepaliveAlive {
                     life.end = Some(revision(*step)).filter(|end| *end > before);
                     life.to = step + 1;
                 }
-                Ok(())
             }
             Seen::Returned { op } => {
                 let record = scene.history.record(*op);
@@ -68,16 +62,18 @@ impl Checker for KeepaliveAlive {
                     self.check_revision(*id, answer.header.revision)?;
                 }
                 let window = (record.steps_before, scene.model.steps().len());
-                self.check((*id, *ttl), window).map_err(|what| format!("request {}: {what}", op.0))
+                self.check((*id, *ttl), window)
+                    .map_err(|what| format!("request {}: {what}", op.0))?;
             }
-            _ => Ok(()),
+            _ => {}
         }
+        Ok(())
     }
 }
 
 impl KeepaliveAlive {
     /// Checks that the renewed lease's keys were not already revoked at the answer's revision.
-    fn check_revision(&self, id: LeaseId, received: Revision) -> Result<(), String> {
+    fn check_revision(&self, id: LeaseId, received: Revision) -> Verdict {
         let lives = self.0.get(&id).map_or(&[][..], |lives| &lives[..]);
         match lives.iter().all(|life| life.end.is_some_and(|end| end <= received))
             && !lives.is_empty()
@@ -91,7 +87,7 @@ impl KeepaliveAlive {
 
     /// Checks whether a lease existed. `asked` and `now` are the numbers of commands at the request
     /// and at the answer.
-    fn check(&self, (id, ttl): (LeaseId, i64), (asked, now): (usize, usize)) -> Result<(), String> {
+    fn check(&self, (id, ttl): (LeaseId, i64), (asked, now): (usize, usize)) -> Verdict {
         let lives = self.0.get(&id).map_or(&[][..], |lives| &lives[..]);
         if ttl > 0 && !lives.iter().any(|life| life.to > asked) {
             return Err(format!(
@@ -118,7 +114,7 @@ mod tests {
 
     /// The checker's verdict on a renewal that returns `ttl`. The commands `before` precede the
     /// request, and the commands `between` lie between the request and the answer.
-    fn verdict(before: &[Op], between: &[Op], ttl: i64) -> Result<(), String> {
+    fn verdict(before: &[Op], between: &[Op], ttl: i64) -> Verdict {
         let (mut trial, mut checker) = (Trial::default(), KeepaliveAlive::default());
         let mut commit = |trial: &mut Trial, op: &Op| {
             let step = trial.commit(op.clone());

@@ -18,18 +18,16 @@ use crate::clients::pair::Pair;
 use crate::clients::workload::lock::{
     LockCall, LockResult, PROCLAIMED, key, lease_of, oldest, result_of, wish, wish_of,
 };
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 /// The lock, as the answers to clients describe it.
 #[derive(Default)]
 pub(in crate::laws) struct LocksGuard(Lock);
 
 impl Checker for LocksGuard {
-    fn id(&self) -> &'static str {
-        "L6"
-    }
+    const ID: &'static str = "L6";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         match seen {
             Seen::Committed { op, .. } => match op {
                 Op::LeaseGrant { id: lease, .. } => self.0.add(Event::Ended { lease: lease.0 }),
@@ -70,12 +68,12 @@ impl Checker for LocksGuard {
 
 impl LocksGuard {
     /// Records that the key of this lease may be removed, so its client may have lost the lock.
-    fn ended(&mut self, lease: Option<LeaseId>) -> Result<(), String> {
+    fn ended(&mut self, lease: Option<LeaseId>) -> Verdict {
         lease.map_or(Ok(()), |lease| self.0.add(Event::Ended { lease: lease.0 }))
     }
 
     /// Checks an answer of the Lock or Election service.
-    fn served(&mut self, scene: &Scene<'_>, wish: LockCall, answer: &Answer) -> Result<(), String> {
+    fn served(&mut self, scene: &Scene<'_>, wish: LockCall, answer: &Answer) -> Verdict {
         let (at, now) = (answer.header.revision, scene.now.0);
         let first = |at, range| {
             let found = scene.model.range(at, &range);

@@ -23,7 +23,7 @@ use holdfast_core::node::fact::Fact;
 
 use crate::clients::history::{OpId, Outcome, Record};
 use crate::hardware::clock::{Moment, RATE_TRUE};
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict, seconds};
 
 /// The lifetime of one lease, from the command that grants it to the command that ends it.
 #[derive(Clone, Debug)]
@@ -58,11 +58,9 @@ pub(in crate::laws) struct TimeLeft {
 }
 
 impl Checker for TimeLeft {
-    fn id(&self) -> &'static str {
-        "L9"
-    }
+    const ID: &'static str = "L9";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         match seen {
             Seen::Elected { member, term, .. } => {
                 let (member, term, elected) = (*member, *term, scene.now);
@@ -103,7 +101,7 @@ impl Checker for TimeLeft {
 
 impl TimeLeft {
     fn follow_log(&mut self, scene: &Scene<'_>, op: &Op, step: usize, entry: Index) {
-        if scene.model.steps()[step].verdict.is_err() {
+        if !scene.is_done(step) {
             return;
         }
         match op {
@@ -123,7 +121,7 @@ impl TimeLeft {
         }
     }
 
-    fn returned(&mut self, scene: &Scene<'_>, op: OpId) -> Result<(), String> {
+    fn returned(&mut self, scene: &Scene<'_>, op: OpId) -> Verdict {
         let record = scene.history.record(op);
         let promised = self.asked.remove(&op).flatten();
         let Outcome::Answered(answer) = &record.outcome else { return Ok(()) };
@@ -169,7 +167,7 @@ impl TimeLeft {
         id: LeaseId,
         left: i64,
         promised: Option<Moment>,
-    ) -> Result<(), String> {
+    ) -> Verdict {
         let Some(life) = self.only_life(scene, record, id).cloned() else { return Ok(()) };
         let left = Duration::from_secs(left.max(0) as u64);
         if let Some(promised) = promised {
@@ -220,8 +218,4 @@ impl TimeLeft {
         });
         answering.max().map(|most| most.max(renewed))
     }
-}
-
-fn seconds(ttl: i64) -> Duration {
-    Duration::from_secs(u64::try_from(ttl).unwrap_or(0))
 }

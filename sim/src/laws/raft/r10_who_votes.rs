@@ -11,7 +11,7 @@ use holdfast_core::message::{Message, RaftKind};
 use holdfast_core::node::fact::Fact;
 
 use super::voters::{VoterSets, Voters, is_quorum};
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 /// The granted votes, and the ids that each member knows to be removed.
 #[derive(Default)]
@@ -25,11 +25,9 @@ pub(in crate::laws) struct WhoVotes {
 }
 
 impl Checker for WhoVotes {
-    fn id(&self) -> &'static str {
-        "R10"
-    }
+    const ID: &'static str = "R10";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         self.voters.see(scene, seen);
         match seen {
             Seen::Said { member, to, message: Message::Raft(message) } => match message.kind {
@@ -59,7 +57,7 @@ impl Checker for WhoVotes {
 }
 
 impl WhoVotes {
-    fn asked(&self, scene: &Scene<'_>, member: usize, to: MemberId) -> Result<(), String> {
+    fn asked(&self, scene: &Scene<'_>, member: usize, to: MemberId) -> Verdict {
         scene.compared();
         let asked = self.asked.get(&member);
         match self.voters.of(scene, member).into_iter().chain(asked).any(|one| one.contains(&to)) {
@@ -68,7 +66,7 @@ impl WhoVotes {
         }
     }
 
-    fn elected(&self, scene: &Scene<'_>, member: usize, term: Term) -> Result<(), String> {
+    fn elected(&self, scene: &Scene<'_>, member: usize, term: Term) -> Verdict {
         scene.compared();
         let own = scene.history.member_id(member);
         let given = self.votes.get(&(own, term));
@@ -81,12 +79,7 @@ impl WhoVotes {
         Err(format!("member {member} leads in {term} by the votes of {given:?} of {voters:?}"))
     }
 
-    fn changed(
-        &mut self,
-        scene: &Scene<'_>,
-        member: usize,
-        change: &MemberChange,
-    ) -> Result<(), String> {
+    fn changed(&mut self, scene: &Scene<'_>, member: usize, change: &MemberChange) -> Verdict {
         let removed = self.removed.entry(member).or_default();
         match change {
             MemberChange::Remove { id } => {

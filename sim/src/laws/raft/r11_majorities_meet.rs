@@ -11,7 +11,7 @@ use holdfast_core::id::{Index, MemberId, Term};
 use holdfast_core::message::{Message, RaftKind, RaftMessage};
 
 use super::voters::{VoterSets, Voters, is_quorum};
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 /// The acknowledgements that each leader has received, and the last entry that it has committed.
 #[derive(Default)]
@@ -25,11 +25,9 @@ pub(in crate::laws) struct MajoritiesMeet {
 }
 
 impl Checker for MajoritiesMeet {
-    fn id(&self) -> &'static str {
-        "R11"
-    }
+    const ID: &'static str = "R11";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         self.voters.see(scene, seen);
         match seen {
             Seen::Said { member, to, message: Message::Raft(message) } => match message.kind {
@@ -67,7 +65,7 @@ impl MajoritiesMeet {
         before: Index,
         commit: Index,
         durable: Index,
-    ) -> Result<(), String> {
+    ) -> Verdict {
         scene.compared();
         let own = scene.history.member_id(member);
         let acknowledged = self.acknowledged.get(&(own, term));
@@ -98,12 +96,7 @@ impl MajoritiesMeet {
         Ok(())
     }
 
-    fn proposes(
-        &mut self,
-        scene: &Scene<'_>,
-        member: usize,
-        message: &RaftMessage,
-    ) -> Result<(), String> {
+    fn proposes(&mut self, scene: &Scene<'_>, member: usize, message: &RaftMessage) -> Verdict {
         let changes = message
             .entries
             .iter()

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 /// The members that have lost their data, and those of them that are running.
 #[derive(Default)]
@@ -14,11 +14,9 @@ pub(in crate::laws) struct LostData {
 }
 
 impl Checker for LostData {
-    fn id(&self) -> &'static str {
-        "R12"
-    }
+    const ID: &'static str = "R12";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         match seen {
             Seen::Wiped { member } => {
                 self.lost.insert(*member);

@@ -4,18 +4,16 @@ use std::collections::BTreeMap;
 
 use holdfast_core::id::Term;
 
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 /// The leader of each term.
 #[derive(Default)]
 pub(in crate::laws) struct OneLeader(BTreeMap<Term, usize>);
 
 impl Checker for OneLeader {
-    fn id(&self) -> &'static str {
-        "R1"
-    }
+    const ID: &'static str = "R1";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         if let Seen::Forced { .. } = seen {
             // A member that is forced to continue alone may not know the latest terms of the lost
             // members.

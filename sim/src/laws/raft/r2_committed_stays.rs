@@ -6,17 +6,15 @@
 use holdfast_core::id::{Index, Position};
 use holdfast_core::node::fact::Fact;
 
-use crate::laws::{Checker, Committed, Scene, Seen};
+use crate::laws::{Checker, Committed, Scene, Seen, Verdict};
 
 /// This checker needs no state, because `Scene` has the committed log.
 pub(in crate::laws) struct CommittedStays;
 
 impl Checker for CommittedStays {
-    fn id(&self) -> &'static str {
-        "R2"
-    }
+    const ID: &'static str = "R2";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         match seen {
             Seen::Fact { member, fact: Fact::Applied { at, digest, .. } } => {
                 let Some(committed) = entry(scene, at.index) else { return Ok(()) };
@@ -39,7 +37,7 @@ impl Checker for CommittedStays {
     }
 }
 
-fn same(scene: &Scene<'_>, member: usize, at: Position, digest: u32) -> Result<(), String> {
+fn same(scene: &Scene<'_>, member: usize, at: Position, digest: u32) -> Verdict {
     match entry(scene, at.index) {
         Some(committed) if committed.at == at && committed.digest != digest => Err(format!(
             "the log of member {member} holds {at} with digest {digest:08x}; committed was {:08x}",

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use holdfast_core::id::{MemberId, Term};
 use holdfast_core::message::{Message, RaftKind};
 
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 /// The highest term in which each member has sent a message, and its votes.
 #[derive(Default)]
@@ -18,11 +18,9 @@ pub(in crate::laws) struct TermAndVote {
 }
 
 impl Checker for TermAndVote {
-    fn id(&self) -> &'static str {
-        "R3"
-    }
+    const ID: &'static str = "R3";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         match seen {
             Seen::Booted { member, term, .. } => {
                 let Some(spoken) = self.spoken.get(member) else { return Ok(()) };
@@ -30,7 +28,6 @@ impl Checker for TermAndVote {
                 if spoken > term {
                     return Err(format!("member {member} spoke in {spoken}, restarts in {term}"));
                 }
-                Ok(())
             }
             // The other members ignore a wiped member (R12). A member with an older disk returns
             // only when its forgotten votes and acknowledgements can do no harm
@@ -38,7 +35,6 @@ impl Checker for TermAndVote {
             Seen::Wiped { member } | Seen::Restored { member } => {
                 self.spoken.remove(member);
                 self.votes.retain(|(voter, _), _| voter != member);
-                Ok(())
             }
             Seen::Said { member, to, message: Message::Raft(message) } => {
                 // A pre-vote message contains a term that the member has not entered yet.
@@ -58,9 +54,9 @@ impl Checker for TermAndVote {
                         ));
                     }
                 }
-                Ok(())
             }
-            _ => Ok(()),
+            _ => {}
         }
+        Ok(())
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use holdfast_core::id::Position;
 use holdfast_core::store::View;
 
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 /// For some log positions: the digest of the state there, and the first member that had it.
 #[derive(Default)]
@@ -18,11 +18,9 @@ pub(in crate::laws) struct EqualStates(BTreeMap<Position, (u32, usize)>);
 const EVERY: u64 = 32;
 
 impl Checker for EqualStates {
-    fn id(&self) -> &'static str {
-        "R5"
-    }
+    const ID: &'static str = "R5";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         match seen {
             Seen::Published { member, view, restored } => {
                 let applied = view.mark().applied;
@@ -39,7 +37,7 @@ impl Checker for EqualStates {
 }
 
 impl EqualStates {
-    fn compare(&mut self, scene: &Scene<'_>, member: usize, view: &dyn View) -> Result<(), String> {
+    fn compare(&mut self, scene: &Scene<'_>, member: usize, view: &dyn View) -> Verdict {
         let applied = view.mark().applied;
         let digest = scene.digest(view)?;
         let (first, other) = *self.0.entry(applied).or_insert((digest, member));

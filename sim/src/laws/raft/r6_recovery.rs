@@ -5,7 +5,7 @@
 
 use holdfast_core::store::View;
 
-use crate::laws::{Checker, Scene, Seen, state_comparison};
+use crate::laws::{Checker, Scene, Seen, Verdict, state_comparison};
 
 /// Counts the states that the members have published.
 #[derive(Default)]
@@ -17,11 +17,9 @@ pub(in crate::laws) struct Recovery {
 const EVERY: u64 = 8;
 
 impl Checker for Recovery {
-    fn id(&self) -> &'static str {
-        "R6"
-    }
+    const ID: &'static str = "R6";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         match seen {
             Seen::BootFailed { member, why } => {
                 Err(format!("member {member} cannot recover: {why}"))
@@ -41,7 +39,7 @@ impl Checker for Recovery {
 
 /// Compares all data if the member has applied the whole log. The model keeps only its newest
 /// state, so for a member that lags only the revision and the compacted revision are compared.
-fn compare(scene: &Scene<'_>, member: usize, view: &dyn View) -> Result<(), String> {
+fn compare(scene: &Scene<'_>, member: usize, view: &dyn View) -> Verdict {
     let mark = view.mark();
     let index = mark.applied.index.0 as usize;
     if index == scene.log.len() {

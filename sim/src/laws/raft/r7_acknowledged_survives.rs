@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use holdfast_core::id::{Position, Term};
 
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 /// The entries with acknowledged writes, and the latest term that has had a leader.
 #[derive(Default)]
@@ -16,11 +16,9 @@ pub(in crate::laws) struct AcknowledgedSurvives {
 }
 
 impl Checker for AcknowledgedSurvives {
-    fn id(&self) -> &'static str {
-        "R7"
-    }
+    const ID: &'static str = "R7";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         match seen {
             Seen::Replied { op } => {
                 let Some(step) = scene.requests.steps.get(op) else {
@@ -30,16 +28,14 @@ impl Checker for AcknowledgedSurvives {
                 if let Some(entry) = scene.log.get(entry) {
                     self.entries.insert((entry.at.index.0, entry.at));
                 }
-                Ok(())
             }
             // A member that is forced to continue alone may not know the latest terms of the lost
             // members.
             Seen::Forced { .. } => {
                 self.latest = Term(0);
-                Ok(())
             }
             // Late votes can elect a leader of an old term. No member follows it.
-            Seen::Elected { term, .. } if *term < self.latest => Ok(()),
+            Seen::Elected { term, .. } if *term < self.latest => {}
             Seen::Elected { member, term, terms } => {
                 self.latest = *term;
                 let checkpoint = terms.checkpoint();
@@ -55,9 +51,9 @@ impl Checker for AcknowledgedSurvives {
                         ));
                     }
                 }
-                Ok(())
             }
-            _ => Ok(()),
+            _ => {}
         }
+        Ok(())
     }
 }

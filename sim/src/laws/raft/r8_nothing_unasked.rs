@@ -13,16 +13,14 @@ use holdfast_core::api::request::Op;
 use crate::clients::history::{Outcome, Record};
 use crate::clients::workload::lock;
 use crate::clients::workload::lock::LockCall;
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 pub(in crate::laws) struct NothingUnasked;
 
 impl Checker for NothingUnasked {
-    fn id(&self) -> &'static str {
-        "R8"
-    }
+    const ID: &'static str = "R8";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         let Seen::Committed { id, who, op, step, .. } = seen else { return Ok(()) };
         let Some(request) = scene.requests.ops.get(id) else {
             return match op {
@@ -52,7 +50,7 @@ impl Checker for NothingUnasked {
         let whole = !*multi_step && !matches!(op, Op::Auth(AuthOp::Authenticate { .. }));
         if let Outcome::Rejected(refusal) = outcome
             && whole
-            && scene.model.steps()[*step].verdict.is_ok()
+            && scene.is_done(*step)
         {
             return Err(format!("{id} was refused ({refusal}), and is applied: {op:?}"));
         }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_core::id::{Index, RequestId};
 use holdfast_core::node::fact::Fact;
 
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 /// The ids of all applied requests, and the last entry that each member has applied.
 #[derive(Default)]
@@ -18,11 +18,9 @@ pub(in crate::laws) struct AppliedOnce {
 }
 
 impl Checker for AppliedOnce {
-    fn id(&self) -> &'static str {
-        "R9"
-    }
+    const ID: &'static str = "R9";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         match seen {
             // Commands of the cluster itself have the sequence number 0, and may be repeated.
             Seen::Committed { id, op, .. } if id.sequence != 0 => {
@@ -49,7 +47,7 @@ impl Checker for AppliedOnce {
 }
 
 impl AppliedOnce {
-    fn applies(&mut self, member: usize, index: Index) -> Result<(), String> {
+    fn applies(&mut self, member: usize, index: Index) -> Verdict {
         let last = self.places.insert(member, index);
         match last {
             Some(last) if last.next() != index => {
@@ -68,14 +66,14 @@ mod tests {
     use super::*;
     use crate::laws::trial::{Trial, put};
 
-    fn committed(checker: &mut AppliedOnce, sequence: u64) -> Result<(), String> {
+    fn committed(checker: &mut AppliedOnce, sequence: u64) -> Verdict {
         let id = RequestId { member: MemberId(1), incarnation: Incarnation(1), sequence };
         let (who, op) = (&Identity::default(), &put("a", "x"));
         let at = Position::new(1, 1);
         Trial::default().see(checker, &Seen::Committed { id, who, op, step: 0, at })
     }
 
-    fn applied(checker: &mut AppliedOnce, index: u64) -> Result<(), String> {
+    fn applied(checker: &mut AppliedOnce, index: u64) -> Verdict {
         let (at, revision) = (Position::new(index, 1), Revision(1));
         let fact = &Fact::Applied { at, digest: 0, revision };
         Trial::default().see(checker, &Seen::Fact { member: 0, fact })

@@ -13,7 +13,7 @@ use holdfast_core::store::View;
 
 use crate::clients::history::Outcome;
 use crate::hardware::clock::Moment;
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 /// The digests of published states, the first difference, and the first reports of the members.
 #[derive(Default)]
@@ -31,11 +31,9 @@ pub(in crate::laws) struct Divergence {
 const EVERY: u64 = 32;
 
 impl Checker for Divergence {
-    fn id(&self) -> &'static str {
-        "A2"
-    }
+    const ID: &'static str = "A2";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         match seen {
             Seen::Fact { member, fact: Fact::Parted { from, at } } => {
                 self.said.get_or_insert((*member, *from, *at));
@@ -81,7 +79,7 @@ impl Divergence {
         self.damaged.values().any(|until| *until >= scene.now || scene.now.since(*until) < timeout)
     }
 
-    fn note(&mut self, scene: &Scene<'_>, member: usize, view: &dyn View) -> Result<(), String> {
+    fn note(&mut self, scene: &Scene<'_>, member: usize, view: &dyn View) -> Verdict {
         let applied = view.mark().applied;
         let digest = scene.digest(view)?;
         let (first, _) = *self.states.entry(applied).or_insert((digest, member));
@@ -91,7 +89,7 @@ impl Divergence {
         Ok(())
     }
 
-    fn check_warnings(&self) -> Result<(), String> {
+    fn check_warnings(&self) -> Verdict {
         if let (Some((member, text)), None) = (&self.warned, self.differ) {
             return Err(format!("member {member} warns, and all states were equal: {text}"));
         }

@@ -29,7 +29,7 @@ use holdfast_core::store::View;
 
 use crate::clients::history::{OpId, Outcome, Record};
 use crate::hardware::clock::Moment;
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 use crate::model::space::{cost, slack};
 
 #[derive(Default)]
@@ -51,48 +51,41 @@ pub(in crate::laws) struct Space {
 const EVERY: u64 = 4;
 
 impl Checker for Space {
-    fn id(&self) -> &'static str {
-        "A3"
-    }
+    const ID: &'static str = "A3";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         match seen {
             Seen::Full { member } => {
                 self.full.insert(*member);
-                Ok(())
             }
             Seen::Booted { member, .. } => {
                 self.running.insert(*member);
-                Ok(())
             }
             Seen::Stopped { member } => {
                 self.running.remove(member);
                 self.alarmed.remove(member);
-                Ok(())
             }
             Seen::Fact { member, fact: Fact::AlarmRaised { at, .. } } => {
                 self.alarmed.insert(*member, (scene.now, *at));
-                Ok(())
             }
-            Seen::Settled => self.cleared(scene),
+            Seen::Settled => self.cleared(scene)?,
             Seen::Committed { step, op, .. } => {
-                if scene.model.steps()[*step].verdict.is_ok() {
+                if scene.is_done(*step) {
                     self.note(op);
                 }
                 self.most = self.most.max(scene.model.steps()[*step].stored);
-                Ok(())
             }
-            Seen::Returned { op } => done(scene, *op),
-            Seen::Refused { op, rejection: Rejection::NoSpace } => self.refused(scene, *op),
+            Seen::Returned { op } => done(scene, *op)?,
+            Seen::Refused { op, rejection: Rejection::NoSpace } => self.refused(scene, *op)?,
             Seen::Published { member, view, .. } => {
                 self.published += 1;
                 if self.published.is_multiple_of(EVERY) {
                     return counts(scene, *member, *view);
                 }
-                Ok(())
             }
-            _ => Ok(()),
+            _ => {}
         }
+        Ok(())
     }
 }
 
@@ -118,7 +111,7 @@ impl Space {
     }
 
     /// Checks that each running member with free space has cleared its own alarm (law 4).
-    fn cleared(&self, scene: &Scene<'_>) -> Result<(), String> {
+    fn cleared(&self, scene: &Scene<'_>) -> Verdict {
         let stored = scene.model.steps().last().map_or(0, |last| last.stored);
         for member in self.running.iter().copied() {
             let id = scene.history.member_id(member);
@@ -150,7 +143,7 @@ impl Space {
             && scene.model.alarms_between(entry.steps_after, step).all(is_only_no_space)
     }
 
-    fn refused(&self, scene: &Scene<'_>, id: OpId) -> Result<(), String> {
+    fn refused(&self, scene: &Scene<'_>, id: OpId) -> Verdict {
         scene.compared();
         let record = scene.history.record(id);
         let refused = |why: String| {
@@ -192,7 +185,7 @@ impl Space {
 }
 
 /// Checks that a confirmed command has not exceeded its member's quota (law 3).
-fn done(scene: &Scene<'_>, id: OpId) -> Result<(), String> {
+fn done(scene: &Scene<'_>, id: OpId) -> Verdict {
     let record = scene.history.record(id);
     let step = scene.requests.steps.get(&id);
     let (Some(quota), Some(step), Outcome::Answered(_)) =
@@ -216,7 +209,7 @@ fn done(scene: &Scene<'_>, id: OpId) -> Result<(), String> {
 }
 
 /// Compares the alarms and stored bytes of an up-to-date member with the model (law 5).
-fn counts(scene: &Scene<'_>, member: usize, view: &dyn View) -> Result<(), String> {
+fn counts(scene: &Scene<'_>, member: usize, view: &dyn View) -> Verdict {
     let at_end = view.mark().applied.index.0 as usize == scene.log.len();
     let Some(last) = scene.model.steps().last().filter(|_| at_end) else { return Ok(()) };
     let alarms: Vec<Alarm> = machine::alarms(view);

@@ -4,17 +4,15 @@
 //! not. A crash would show the fault only rarely: few crashes lose the data, and even then few runs
 //! need them.
 
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 /// This checker needs no state, because the simulated disk makes the check.
 pub(in crate::laws) struct DurableFirst;
 
 impl Checker for DurableFirst {
-    fn id(&self) -> &'static str {
-        "D1"
-    }
+    const ID: &'static str = "D1";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         let Seen::DurabilityChecked { member, finding } = seen else { return Ok(()) };
         scene.compared();
         finding.as_ref().map(|_| ()).map_err(|what| format!("the disk of member {member}: {what}"))

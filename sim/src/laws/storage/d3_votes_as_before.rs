@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use holdfast_core::id::{MemberId, Position, Term};
 use holdfast_core::message::{Message, RaftKind, RaftMessage};
 
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 #[derive(Default)]
 pub(in crate::laws) struct VotesAsBefore {
@@ -26,11 +26,9 @@ pub(in crate::laws) struct VotesAsBefore {
 }
 
 impl Checker for VotesAsBefore {
-    fn id(&self) -> &'static str {
-        "D3"
-    }
+    const ID: &'static str = "D3";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         match seen {
             Seen::Wiped { member } | Seen::Restored { member } => {
                 self.acknowledged.remove(member);
@@ -52,7 +50,7 @@ impl VotesAsBefore {
         member: usize,
         to: MemberId,
         message: &RaftMessage,
-    ) -> Result<(), String> {
+    ) -> Verdict {
         let term = message.term;
         let log = match message.kind {
             RaftKind::AppendResponse => {

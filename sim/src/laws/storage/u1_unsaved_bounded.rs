@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_core::id::Index;
 use holdfast_core::node::fact::Fact;
 
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 /// The minimum memory overhead of a record beyond its encoded pair, in bytes.
 const RECORD_BYTES: u64 = 32;
@@ -30,11 +30,9 @@ pub(in crate::laws) struct UnsavedBounded {
 }
 
 impl Checker for UnsavedBounded {
-    fn id(&self) -> &'static str {
-        "U1"
-    }
+    const ID: &'static str = "U1";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         match seen {
             Seen::Booted { member, terms, .. } => {
                 self.checkpoints.insert(*member, terms.checkpoint());
@@ -61,7 +59,7 @@ impl Checker for UnsavedBounded {
 }
 
 impl UnsavedBounded {
-    fn applied(&mut self, scene: &Scene<'_>, member: usize, entry: Index) -> Result<(), String> {
+    fn applied(&mut self, scene: &Scene<'_>, member: usize, entry: Index) -> Verdict {
         let Some(&saved) = self.checkpoints.get(&member) else { return Ok(()) };
         for change in &scene.model.changes()[self.sums.len()..] {
             let before = self.sums.last().copied().unwrap_or(0);
@@ -92,23 +90,18 @@ impl UnsavedBounded {
 #[cfg(test)]
 mod tests {
     use holdfast_core::api::request::{Op, Put};
-    use holdfast_core::id::{LeaseId, Position, Revision};
+    use holdfast_core::id::{Position, Revision};
 
     use super::*;
-    use crate::laws::trial::Trial;
+    use crate::laws::trial::{Trial, plain};
 
     #[test]
     fn puts_with_ignore_value_count_as_unsaved_until_a_checkpoint_has_them() {
         let (mut trial, mut checker) = (Trial::default(), UnsavedBounded::default());
         for bytes in [3_000, 0, 0, 0] {
-            trial.commit(Op::Put(Put {
-                key: "a".into(),
-                value: vec![7; bytes].into(),
-                lease: LeaseId::NONE,
-                prev_kv: false,
-                ignore_value: bytes == 0,
-                ignore_lease: false,
-            }));
+            let put =
+                Put { value: vec![7; bytes].into(), ignore_value: bytes == 0, ..plain("a", "") };
+            trial.commit(Op::Put(put));
         }
         let mut see = |fact| trial.see(&mut checker, &Seen::Fact { member: 0, fact: &fact });
         let at = |index| Position::new(index, 1);

@@ -5,18 +5,16 @@ use std::collections::BTreeMap;
 use holdfast_core::id::Revision;
 
 use crate::clients::workload::watch::{Notice, WatcherId};
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 /// The last revision that each watcher has received.
 #[derive(Default)]
 pub(in crate::laws) struct Order(BTreeMap<WatcherId, Revision>);
 
 impl Checker for Order {
-    fn id(&self) -> &'static str {
-        "W1"
-    }
+    const ID: &'static str = "W1";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         let Seen::Noticed { spec, notice: Notice::Events(events) } = seen else { return Ok(()) };
         scene.compared();
         let last = self.0.entry(spec.id).or_default();

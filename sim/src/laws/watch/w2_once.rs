@@ -6,18 +6,16 @@ use bytes::Bytes;
 use holdfast_core::id::Revision;
 
 use crate::clients::workload::watch::{Notice, WatcherId};
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 /// All events that each watcher has received. A key changes at most once in a revision.
 #[derive(Default)]
 pub(in crate::laws) struct Once(BTreeSet<(WatcherId, Revision, Bytes)>);
 
 impl Checker for Once {
-    fn id(&self) -> &'static str {
-        "W2"
-    }
+    const ID: &'static str = "W2";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         let Seen::Noticed { spec, notice: Notice::Events(events) } = seen else { return Ok(()) };
         scene.compared();
         for event in events {

@@ -8,18 +8,16 @@ use std::collections::BTreeMap;
 use holdfast_core::id::Revision;
 
 use crate::clients::workload::watch::{Notice, ReceivedEvent, WatchSpec, WatcherId};
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 /// The first revision that each watcher has not received yet.
 #[derive(Default)]
 pub(in crate::laws) struct NoneMissing(BTreeMap<WatcherId, Revision>);
 
 impl Checker for NoneMissing {
-    fn id(&self) -> &'static str {
-        "W3"
-    }
+    const ID: &'static str = "W3";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         let Seen::Noticed { spec, notice } = seen else { return Ok(()) };
         match notice {
             Notice::Created { from, .. } => {
@@ -42,12 +40,7 @@ impl Checker for NoneMissing {
 }
 
 impl NoneMissing {
-    fn events(
-        &mut self,
-        scene: &Scene<'_>,
-        spec: &WatchSpec,
-        events: &[ReceivedEvent],
-    ) -> Result<(), String> {
+    fn events(&mut self, scene: &Scene<'_>, spec: &WatchSpec, events: &[ReceivedEvent]) -> Verdict {
         scene.compared();
         let next = self.0.entry(spec.id).or_default();
         let Some(last) = events.iter().map(|event| event.revision).max() else { return Ok(()) };

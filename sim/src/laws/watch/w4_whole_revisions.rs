@@ -7,18 +7,16 @@ use std::collections::BTreeMap;
 use holdfast_core::id::Revision;
 
 use crate::clients::workload::watch::{Notice, WatcherId};
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 /// The last revision of the last response of each watcher.
 #[derive(Default)]
 pub(in crate::laws) struct WholeRevisions(BTreeMap<WatcherId, Revision>);
 
 impl Checker for WholeRevisions {
-    fn id(&self) -> &'static str {
-        "W4"
-    }
+    const ID: &'static str = "W4";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         let Seen::Noticed { spec, notice: Notice::Events(events) } = seen else { return Ok(()) };
         let (Some(first), Some(last)) = (events.first(), events.last()) else { return Ok(()) };
         let Some(before) = self.0.insert(spec.id, last.revision) else { return Ok(()) };

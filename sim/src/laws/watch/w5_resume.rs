@@ -8,18 +8,16 @@ use std::collections::BTreeMap;
 use holdfast_core::id::Revision;
 
 use crate::clients::workload::watch::{Notice, WatcherId};
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 /// The revision at which each watcher last started or resumed.
 #[derive(Default)]
 pub(in crate::laws) struct Resume(BTreeMap<WatcherId, Revision>);
 
 impl Checker for Resume {
-    fn id(&self) -> &'static str {
-        "W5"
-    }
+    const ID: &'static str = "W5";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         let Seen::Noticed { spec, notice } = seen else { return Ok(()) };
         match notice {
             Notice::Created { from, .. } => {
@@ -61,11 +59,8 @@ mod tests {
 
     /// The checker's verdict if a watcher that starts at revision 5 gets this notice. Revision 4 is
     /// the compacted revision.
-    fn receive(notice: &Notice) -> Result<(), String> {
-        let (mut trial, mut checker) = (Trial::default(), Resume::default());
-        for _ in 0..5 {
-            trial.commit(put("a", "x"));
-        }
+    fn receive(notice: &Notice) -> Verdict {
+        let (mut trial, mut checker) = (Trial::after(vec![put("a", "x"); 5]), Resume::default());
         trial.commit(Op::Compact { revision: Revision(4) });
         let spec = &watch(all());
         let created = Notice::Created { from: Revision(5), resumed: true, chosen: true };

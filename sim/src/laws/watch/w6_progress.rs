@@ -5,18 +5,16 @@ use std::collections::BTreeMap;
 use holdfast_core::id::Revision;
 
 use crate::clients::workload::watch::{Notice, WatcherId};
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 /// The first revision that each watcher has not received yet.
 #[derive(Default)]
 pub(in crate::laws) struct Progress(BTreeMap<WatcherId, Revision>);
 
 impl Checker for Progress {
-    fn id(&self) -> &'static str {
-        "W6"
-    }
+    const ID: &'static str = "W6";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         let Seen::Noticed { spec, notice } = seen else { return Ok(()) };
         let next = self.0.entry(spec.id).or_default();
         match notice {

@@ -3,16 +3,14 @@
 //! The previous pair is there if the watch asks for it and compaction has not removed it.
 
 use crate::clients::workload::watch::Notice;
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 pub(in crate::laws) struct ExactPairs;
 
 impl Checker for ExactPairs {
-    fn id(&self) -> &'static str {
-        "W7"
-    }
+    const ID: &'static str = "W7";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         let Seen::Noticed { spec, notice: Notice::Events(events) } = seen else { return Ok(()) };
         scene.compared();
         for event in events {

@@ -10,18 +10,16 @@ use std::collections::BTreeMap;
 use holdfast_core::id::Revision;
 
 use crate::clients::workload::watch::{Notice, WatcherId};
-use crate::laws::{Checker, Scene, Seen};
+use crate::laws::{Checker, Scene, Seen, Verdict};
 
 /// The start revision that each watcher has asked for, or 0 if it started at the present.
 #[derive(Default)]
 pub(in crate::laws) struct FutureStart(BTreeMap<WatcherId, Revision>);
 
 impl Checker for FutureStart {
-    fn id(&self) -> &'static str {
-        "W9"
-    }
+    const ID: &'static str = "W9";
 
-    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Result<(), String> {
+    fn see(&mut self, scene: &Scene<'_>, seen: &Seen<'_>) -> Verdict {
         let Seen::Noticed { spec, notice } = seen else { return Ok(()) };
         let start = self.0.entry(spec.id).or_default();
         match notice {

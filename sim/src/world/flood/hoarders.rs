@@ -138,13 +138,6 @@ impl Line {
     fn carry(&mut self, rng: &mut Rng) -> bool {
         let taken = self.socket.up.borrow_mut().write(self.client.out());
         self.client.out().drain(..taken);
-        let mut has_moved = false;
-        for mut pipe in [&self.socket.up, &self.socket.down].map(|pipe| pipe.borrow_mut()) {
-            while let Some(piece) = pipe.depart(rng) {
-                pipe.arrive(&piece);
-                has_moved = true;
-            }
-        }
-        has_moved
+        self.socket.up.borrow_mut().carry(rng) | self.socket.down.borrow_mut().carry(rng)
     }
 }
