@@ -310,7 +310,6 @@ impl World {
         let mut counts = Counts {
             operations: cx.history().completed() as u64,
             simulated,
-
             revisions: cx.model().revision().0 as u64,
             entries: cx.log().len() as u64,
             ..cx.counts

@@ -17,8 +17,7 @@ fn ended(code: i32, message: &str) -> Answer {
 
 #[test]
 fn a_unary_call_is_answered() {
-    run(async {
-        let (world, mut sender) = connected().await;
+    run_connected(async |world, mut sender| {
         let headers = [("hasleader", "true"), ("token", "abc")];
         assert_eq!(unary(&mut sender, PUT, &headers, b"hello").await, ok(b"hello"));
         assert_eq!(unary(&mut sender, PUT, &[], b"").await, ok(b""));
@@ -34,8 +33,7 @@ fn a_unary_call_is_answered() {
 
 #[test]
 fn an_error_carries_its_code_and_text() {
-    run(async {
-        let (_world, mut sender) = connected().await;
+    run_connected(async |_world, mut sender| {
         let answer = unary(&mut sender, "/etcdserverpb.KV/Compact", &[], b"x").await;
         assert_eq!(answer, ended(11, "50%25 %C3%A9"));
     });
@@ -43,8 +41,7 @@ fn an_error_carries_its_code_and_text() {
 
 #[test]
 fn calls_that_come_together_are_one_batch() {
-    run(async {
-        let (world, mut sender) = connected().await;
+    run_connected(async |world, mut sender| {
         run_until_idle().await;
         let ask = |number: u32| ask(&mut sender, PUT, &[], &number.to_be_bytes());
         let responses: Vec<_> = (0..100).map(ask).collect();
@@ -59,11 +56,9 @@ fn calls_that_come_together_are_one_batch() {
 
 #[test]
 fn large_messages_pass_both_ways() {
-    run(async {
-        let (_world, mut sender) = connected().await;
+    run_connected(async |_world, mut sender| {
         for length in [16_000, 70_000, 1_500_000] {
-            let (response, mut send) = open(&mut sender, "/etcdserverpb.KV/Txn", &[]);
-            send.send_data(framed(&vec![1; length]), true).expect("the stream is open");
+            let response = ask(&mut sender, "/etcdserverpb.KV/Txn", &[], &vec![1; length]);
             let answer = answer(response).await;
             assert_eq!((answer.code, answer.body.len()), (0, length + 5));
         }
@@ -99,8 +94,7 @@ fn unpacked(mut body: &[u8]) -> Vec<Vec<u8>> {
 /// Tests a unary call, a long answer, a call with many answers, and a stream in both directions.
 #[test]
 fn a_client_that_sends_gzip_gets_gzip_answers() {
-    run(async {
-        let (_world, mut sender) = connected().await;
+    run_connected(async |_world, mut sender| {
         let gzip = [("grpc-encoding", "gzip")];
         let (response, mut send) = open(&mut sender, PUT, &gzip);
         send.send_data(stored(b"hello"), true).expect("the stream is open");
@@ -110,8 +104,7 @@ fn a_client_that_sends_gzip_gets_gzip_answers() {
         let body = next_data(&mut recv).await.expect("there is a message");
         assert_eq!(unpacked(&body), [b"hello"]);
 
-        let (response, mut send) = open(&mut sender, "/etcdserverpb.KV/Txn", &gzip);
-        send.send_data(framed(&vec![1; 1_500_000]), true).expect("the stream is open");
+        let response = ask(&mut sender, "/etcdserverpb.KV/Txn", &gzip, &vec![1; 1_500_000]);
         let long = answer(response).await;
         assert_eq!((long.code, unpacked(&long.body)), (0, vec![vec![0; 1_500_000]]));
 
@@ -143,8 +136,7 @@ fn a_client_that_sends_gzip_gets_gzip_answers() {
 
 #[test]
 fn a_stream_goes_both_ways_and_survives_a_half_close() {
-    run(async {
-        let (world, mut sender) = connected().await;
+    run_connected(async |world, mut sender| {
         let (response, mut send) = open(&mut sender, KEEP_ALIVE, &[]);
         send.send_data(framed(b"one"), false).expect("the stream is open");
         let mut recv = response.await.expect("the head comes with the first answer").into_body();
@@ -171,8 +163,7 @@ fn a_stream_goes_both_ways_and_survives_a_half_close() {
 
 #[test]
 fn the_services_get_no_events_of_a_call_after_its_last_reply() {
-    run(async {
-        let (world, mut sender) = connected().await;
+    run_connected(async |world, mut sender| {
         let (response, mut send) = open(&mut sender, KEEP_ALIVE, &[]);
         let all = [&framed(b"bye")[..], &framed(b"too late")[..]].concat();
         send.send_data(all.into(), true).expect("the stream is open");
@@ -186,8 +177,7 @@ fn the_services_get_no_events_of_a_call_after_its_last_reply() {
 
 #[test]
 fn a_cancelled_call_is_reported_to_the_services_once() {
-    run(async {
-        let (world, mut sender) = connected().await;
+    run_connected(async |world, mut sender| {
         let unary = ask(&mut sender, RANGE, &[], b"x");
         let (_stream, mut keep_alive) = open(&mut sender, KEEP_ALIVE, &[]);
         run_until_idle().await;
@@ -222,8 +212,7 @@ fn an_answered_call_is_not_cancelled_though_its_client_reads_nothing() {
 
 #[test]
 fn a_client_that_was_slow_gets_every_answer() {
-    run(async {
-        let (world, mut sender) = connected().await;
+    run_connected(async |world, mut sender| {
         let (response, mut send) = open(&mut sender, KEEP_ALIVE, &[]);
         let message = framed(&[3; 50 << 10]);
         for _ in 0..100 {
@@ -243,8 +232,7 @@ fn a_client_that_was_slow_gets_every_answer() {
 
 #[test]
 fn a_lost_connection_cancels_its_calls() {
-    run(async {
-        let (world, mut sender) = connected().await;
+    run_connected(async |world, mut sender| {
         let _calls: Vec<_> = (0..10).map(|_| ask(&mut sender, RANGE, &[], b"x")).collect();
         run_until_idle().await;
         assert_eq!(world.streams.open(), 10);
@@ -257,8 +245,7 @@ fn a_lost_connection_cancels_its_calls() {
 
 #[test]
 fn a_deadline_ends_a_call() {
-    run(async {
-        let (world, mut sender) = connected().await;
+    run_connected(async |world, mut sender| {
         let begin = tokio::time::Instant::now();
         let slow = [("grpc-timeout", "5S")];
         let response = ask(&mut sender, RANGE, &slow, b"x");
@@ -278,8 +265,7 @@ fn a_deadline_ends_a_call() {
 
 #[test]
 fn a_late_answer_to_a_slow_client_loses_nothing() {
-    run(async {
-        let (world, mut sender) = connected().await;
+    run_connected(async |world, mut sender| {
         let response = ask(&mut sender, RANGE, &[], b"x");
         run_until_idle().await;
         world.script.borrow_mut().release();
@@ -289,8 +275,7 @@ fn a_late_answer_to_a_slow_client_loses_nothing() {
 
 #[test]
 fn draining_finishes_open_calls_and_takes_no_more() {
-    run(async {
-        let (world, mut sender) = connected().await;
+    run_connected(async |world, mut sender| {
         let response = ask(&mut sender, RANGE, &[], b"x");
         run_until_idle().await;
         world.streams.drain();

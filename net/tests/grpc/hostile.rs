@@ -37,8 +37,7 @@ fn bad_messages_get_grpcs_errors() {
 
 #[test]
 fn a_bad_call_leaves_the_connection_usable() {
-    run(async {
-        let (world, mut sender) = connected().await;
+    run_connected(async |world, mut sender| {
         let nope = unary(&mut sender, "/etcdserverpb.KV/Nope", &[], b"x").await;
         assert_eq!(nope.message, "unknown method Nope for service etcdserverpb.KV");
         assert_eq!((nope.http, nope.code), (200, 12));
@@ -113,8 +112,7 @@ fn a_client_that_sends_no_preface_times_out() {
 
 #[test]
 fn a_slow_reader_stops_its_stream_and_then_gets_everything() {
-    run(async {
-        let (world, mut sender) = connected().await;
+    run_connected(async |world, mut sender| {
         let (response, _send) = open(&mut sender, "/etcdserverpb.Watch/Watch", &[]);
         let mut recv = response.await.expect("the head comes").into_body();
         run_until_idle().await;

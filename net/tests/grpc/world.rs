@@ -309,3 +309,11 @@ pub(super) fn run(test: impl Future<Output = ()>) {
         tokio::time::timeout(limit, test).await.expect("nothing hangs");
     });
 }
+
+/// Runs a test that starts from [`connected`].
+pub(super) fn run_connected(test: impl AsyncFnOnce(World, SendRequest<Bytes>)) {
+    run(async {
+        let (world, sender) = connected().await;
+        test(world, sender).await;
+    });
+}

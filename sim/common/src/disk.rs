@@ -340,17 +340,6 @@ impl SimDisk {
         self.lock().used()
     }
 
-    /// A checksum of all readable data, which serves to compare two runs.
-    pub fn digest(&self) -> u32 {
-        let state = self.lock();
-        let mut hasher = crc32fast::Hasher::new();
-        for (name, id) in &state.names {
-            hasher.update(name.0.as_bytes());
-            hasher.update(&state.files[id].bytes);
-        }
-        hasher.finalize()
-    }
-
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }

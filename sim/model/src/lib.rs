@@ -217,18 +217,13 @@ impl Model {
         &self.users
     }
 
-    /// All states of the users after `steps` commands or later.
-    pub fn users_since(&self, steps: usize) -> impl Iterator<Item = &auth::Users> {
-        self.users_between(steps, usize::MAX)
-    }
-
     /// All states of the users after `first` to `last` commands.
     pub fn users_between(&self, first: usize, last: usize) -> impl Iterator<Item = &auth::Users> {
         between(&self.users_were, first, last)
     }
 
     pub fn users_after(&self, steps: usize) -> &auth::Users {
-        self.users_since(steps).next().expect("there always is a state")
+        self.users_between(steps, usize::MAX).next().expect("there always is a state")
     }
 
     pub fn revision(&self) -> Revision {
@@ -401,13 +396,8 @@ impl Model {
     }
 
     fn put_alone(&mut self, put: &holdfast_core::api::request::Put) -> Verdict {
-        if put.lease != LeaseId::NONE && !self.leases.contains_key(&put.lease.0) {
-            return Err(Rejection::LeaseNotFound);
-        }
-        let at = RevSub { main: self.revision.next(), sub: 0 };
-        if (put.ignore_value || put.ignore_lease) && self.current(&put.key, at).is_none() {
-            return Err(Rejection::KeyNotFound);
-        }
+        txn::check_put(self, put)?;
+        let at = self.revision.after();
         let prev = self.put(put, at);
         self.revision = at.main;
         Ok((self.revision, AnswerBody::Put(prev)))

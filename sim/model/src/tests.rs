@@ -7,14 +7,7 @@ use holdfast_core::api::request::{
 use super::*;
 
 fn put(key: &'static str, value: &'static str) -> Put {
-    Put {
-        key: Bytes::from_static(key.as_bytes()),
-        value: Bytes::from_static(value.as_bytes()),
-        lease: LeaseId::NONE,
-        prev_kv: false,
-        ignore_value: false,
-        ignore_lease: false,
-    }
+    Put { key: key.into(), value: value.into(), ..Put::default() }
 }
 
 fn all() -> KeyRange {

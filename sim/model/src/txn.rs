@@ -79,7 +79,7 @@ fn check(model: &Model, txn: &Txn, path: &Path) -> Result<(), Rejection> {
     Ok(())
 }
 
-fn check_put(model: &Model, put: &Put) -> Result<(), Rejection> {
+pub(super) fn check_put(model: &Model, put: &Put) -> Result<(), Rejection> {
     if put.lease != LeaseId::NONE && !model.leases.contains_key(&put.lease.0) {
         return Err(Rejection::LeaseNotFound);
     }

@@ -65,7 +65,8 @@ impl Scenario {
 
     /// Starts a cluster, and waits until its members know each other's births.
     fn founded(config: SeedConfig) -> Scenario {
-        let (members, mut scenario) = (config.members, Scenario::founded(config));
+        let (members, mut scenario) = (config.members, Scenario::with_damage(config));
+        scenario.know_births(0..members).expect("the cluster starts");
         scenario
     }
 

@@ -220,8 +220,7 @@ impl Draw {
 
 /// A put of the value "1".
 pub(crate) fn put(key: &'static str) -> Put {
-    let (key, value, lease) = (key.into(), "1".into(), LeaseId::NONE);
-    Put { key, value, lease, prev_kv: false, ignore_value: false, ignore_lease: false }
+    Put { key: key.into(), value: "1".into(), ..Put::default() }
 }
 
 /// A transaction without compares.
