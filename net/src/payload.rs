@@ -109,7 +109,6 @@ pub struct PayloadBuilder {
     bytes: BytesMut,
     /// Shared pieces, each with the offset in `bytes` where it is inserted.
     shared: Vec<(usize, Bytes)>,
-    shares: bool,
     /// The finished parts of a long message, up to the last call of `leave_unread`.
     earlier: Vec<Part>,
 }
@@ -132,28 +131,17 @@ impl Part {
 impl PayloadBuilder {
     /// Creates a builder that shares large parts. `chunk` must be empty; its spare capacity is used.
     pub fn sharing(chunk: BytesMut) -> PayloadBuilder {
-        PayloadBuilder { bytes: chunk, shared: Vec::new(), shares: true, earlier: Vec::new() }
+        PayloadBuilder { bytes: chunk, shared: Vec::new(), earlier: Vec::new() }
     }
 
-    /// A builder that shares nothing: it appends copies to `bytes`.
-    pub fn copying(bytes: BytesMut) -> PayloadBuilder {
-        PayloadBuilder { bytes, shared: Vec::new(), shares: false, earlier: Vec::new() }
-    }
-
-    /// Appends bytes. A sharing builder does not copy large ones.
+    /// Appends bytes. Large ones are not copied.
     #[inline]
     pub fn share(&mut self, piece: &Bytes) {
-        if self.shared_len(piece) > 0 {
+        if shared_len(piece) > 0 {
             self.shared.push((self.bytes.len(), piece.clone()));
         } else {
             self.bytes.put_slice(piece);
         }
-    }
-
-    /// How many bytes of `piece` [`PayloadBuilder::share`] would not copy: all or none.
-    #[inline]
-    pub(crate) fn shared_len(&self, piece: &Bytes) -> usize {
-        if self.shares && piece.len() >= SHARED_BYTES { piece.len() } else { 0 }
     }
 
     /// Appends a field that is read later. The message must then end with
@@ -180,16 +168,8 @@ impl PayloadBuilder {
     pub fn reserve(&mut self, copied: usize) {
         if self.bytes.capacity() - self.bytes.len() < copied {
             // `BytesMut::reserve` reuses a chunk when no message refers to it.
-            let chunk = if self.shares { CHUNK_BYTES } else { 0 };
-            self.bytes.reserve(copied.max(chunk));
+            self.bytes.reserve(copied.max(CHUNK_BYTES));
         }
-    }
-
-    /// The payload as one buffer. The builder must not have shared anything.
-    pub(crate) fn into_copied(self) -> BytesMut {
-        assert!(self.shared.is_empty(), "a copying one shares nothing");
-        assert!(self.earlier.is_empty(), "a long message is sent in parts");
-        self.bytes
     }
 
     /// Returns the payload, and the chunk's spare capacity for the next one. After a large message,
@@ -218,6 +198,12 @@ impl PayloadBuilder {
     }
 }
 
+/// How many bytes of `piece` [`PayloadBuilder::share`] would not copy: all or none.
+#[inline]
+pub(crate) fn shared_len(piece: &Bytes) -> usize {
+    if piece.len() >= SHARED_BYTES { piece.len() } else { 0 }
+}
+
 impl Deref for PayloadBuilder {
     type Target = BytesMut;
 
@@ -240,7 +226,7 @@ mod tests {
     use super::*;
 
     proptest! {
-        /// Compares a builder that shares with one that copies.
+        /// Compares a builder with a plain buffer.
         #[test]
         fn a_payload_has_the_bytes_that_were_written(
             parts in vec((any::<bool>(), prop_oneof![0..20usize, 900..9000usize]), 0..20),
@@ -251,15 +237,14 @@ mod tests {
             chunk.extend_from_slice(b"before");
             let before = chunk.split();
             let mut sharing = PayloadBuilder::sharing(chunk);
-            let mut copying = PayloadBuilder::copying(BytesMut::new());
+            let mut whole = BytesMut::new();
             for (nth, (shared, len)) in parts.into_iter().enumerate() {
                 let part = Bytes::from(vec![nth as u8; len]);
-                for out in [&mut sharing, &mut copying] {
-                    out.reserve(len);
-                    if shared { out.share(&part) } else { out.put_slice(&part) }
-                }
+                whole.put_slice(&part);
+                sharing.reserve(len);
+                if shared { sharing.share(&part) } else { sharing.put_slice(&part) }
             }
-            let ((mut payload, mut chunk), whole) = (sharing.finish(), copying.into_copied());
+            let (mut payload, mut chunk) = sharing.finish();
             if waits {
                 payload.detach();
             }

@@ -64,7 +64,7 @@ pub use maintenance::{SERVER_VERSION, STORAGE_VERSION};
 pub(crate) use read::TXN_DEPTH_MAX;
 pub use shown::{describe_request, shown_key};
 pub use status::status_of;
-pub use watch::{decode_watch, encode_watch_response, watch_payload};
+pub use watch::{decode_watch, watch_payload};
 
 /// The limits for requests that the server's flags set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -175,12 +175,6 @@ pub fn answer_parts(origin: Origin, answer: &Answer) -> Vec<Part> {
     let mut out = PayloadBuilder::sharing(BytesMut::new());
     assemble_answer(origin, answer, &mut out);
     out.into_parts()
-}
-
-pub fn encode_answer(origin: Origin, answer: &Answer, out: &mut BytesMut) {
-    let mut whole = PayloadBuilder::copying(std::mem::take(out));
-    assemble_answer(origin, answer, &mut whole);
-    *out = whole.into_copied();
 }
 
 fn assemble_answer(origin: Origin, answer: &Answer, out: &mut PayloadBuilder) {

@@ -17,8 +17,7 @@ use holdfast_net::proto::etcdserverpb::response_op::Response;
 use holdfast_net::proto::mvccpb::{Event, KeyValue};
 use holdfast_net::proto::{etcdserverpb as pb, health};
 use holdfast_net::wire::{
-    Origin, Serving, answer_payload, encode_answer, encode_health, encode_health_list,
-    encode_watch_response, watch_payload,
+    Origin, Serving, answer_payload, encode_health, encode_health_list, watch_payload,
 };
 use proptest::collection::vec;
 use proptest::option;
@@ -29,15 +28,7 @@ const ORIGIN: Origin = Origin { cluster: ClusterId(0xc1), member: MemberId(u64::
 const HEADER: Header = Header { revision: Revision(17), term: Term(4) };
 
 fn encode(body: AnswerBody) -> Bytes {
-    let mut out = BytesMut::new();
-    let answer = Answer { header: HEADER, body };
-    encode_answer(ORIGIN, &answer, &mut out);
-    assert_eq!(
-        gathered(&answer_payload(ORIGIN, &answer, &mut BytesMut::new())),
-        out,
-        "pieces have the same bytes"
-    );
-    out.freeze()
+    gathered(&answer_payload(ORIGIN, &Answer { header: HEADER, body }, &mut BytesMut::new())).into()
 }
 
 fn gathered(payload: &Payload) -> Vec<u8> {
@@ -224,10 +215,8 @@ proptest! {
 
     #[test]
     fn watch_responses_are_encoded_as_prost_does(response in any_watch()) {
-        let mut out = BytesMut::new();
-        encode_watch_response(ORIGIN, Term(4), &response, &mut out);
-        prop_assert_eq!(&out[..], watch(&response).encode_to_vec());
-        prop_assert_eq!(gathered(&watch_payload(ORIGIN, Term(4), &response, &mut BytesMut::new())), &out[..]);
+        let payload = watch_payload(ORIGIN, Term(4), &response, &mut BytesMut::new());
+        prop_assert_eq!(gathered(&payload), watch(&response).encode_to_vec());
     }
 }
 
@@ -240,16 +229,6 @@ fn headers_inside_a_transaction_have_only_a_revision() {
     let bytes = b"\x0a\x12\x08\xc1\x01\x10\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01\x18\x11\x20\x04\
         \x10\x01\x1a\x0e\x22\x0c\x0a\x00\x10\x01\x1a\x06\x12\x04\x0a\x02\x18\x11";
     assert_eq!(&encode(AnswerBody::Txn(answer))[..], &bytes[..]);
-}
-
-/// An answer is appended. Earlier bytes in the buffer, such as the head of a frame, remain.
-#[test]
-fn answers_are_appended_to_the_buffer() {
-    let mut out = BytesMut::from(&b"head"[..]);
-    let answer = Answer { header: HEADER, body: AnswerBody::Compact };
-    encode_answer(ORIGIN, &answer, &mut out);
-    encode_watch_response(ORIGIN, Term(4), &WatchResponse::default(), &mut out);
-    assert!(out.starts_with(b"head\x0a"));
 }
 
 #[test]

@@ -59,19 +59,9 @@ pub(crate) fn encode(op: &Op, out: &mut Vec<u8>) {
         Op::LeaseRevoke { id } | Op::LeaseExpire { id, .. } => {
             field(9, &pb::LeaseRevokeRequest { id: id.0 }, out)
         }
-        Op::Alarm(AlarmOp::Raise { member, kind, .. }) => {
-            field(
-                10,
-                &pb::AlarmRequest { action: 1, member_id: member.0, alarm: *kind as i32 },
-                out,
-            );
-        }
-        Op::Alarm(AlarmOp::Clear { member, kind }) => {
-            field(
-                10,
-                &pb::AlarmRequest { action: 2, member_id: member.0, alarm: *kind as i32 },
-                out,
-            );
+        Op::Alarm(op @ (AlarmOp::Raise { member, kind, .. } | AlarmOp::Clear { member, kind })) => {
+            let action = if matches!(op, AlarmOp::Raise { .. }) { 1 } else { 2 };
+            field(10, &pb::AlarmRequest { action, member_id: member.0, alarm: *kind as i32 }, out);
         }
         Op::LeaseCheckpoint(notes) => {
             let notes = notes

@@ -5,16 +5,8 @@ use bytes::{Bytes, BytesMut};
 use super::{append, decode};
 use crate::call::{Code, GrpcStatus};
 use crate::proto::health as pb;
-use crate::proto::health::health_check_response::ServingStatus;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Serving {
-    Serving,
-    NotServing,
-    /// There is no service with that name. Only Watch reports this. Check ends with
-    /// [`unknown_health_service`].
-    ServiceUnknown,
-}
+/// Only Watch reports `ServiceUnknown`. Check ends with [`unknown_health_service`].
+pub use crate::proto::health::health_check_response::ServingStatus as Serving;
 
 /// Decodes the request of Check and Watch, which is the name of the service.
 pub fn decode_health_check(message: &Bytes) -> Result<String, GrpcStatus> {
@@ -39,10 +31,5 @@ pub fn unknown_health_service() -> GrpcStatus {
 }
 
 fn response(serving: Serving) -> pb::HealthCheckResponse {
-    let status = match serving {
-        Serving::Serving => ServingStatus::Serving,
-        Serving::NotServing => ServingStatus::NotServing,
-        Serving::ServiceUnknown => ServingStatus::ServiceUnknown,
-    };
-    pb::HealthCheckResponse { status: status.into() }
+    pb::HealthCheckResponse { status: serving.into() }
 }

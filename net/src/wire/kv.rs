@@ -16,7 +16,7 @@ use holdfast_core::mvcc::Pairs;
 use super::header::Origin;
 use super::{WireLimits, read, write};
 use crate::call::GrpcStatus;
-use crate::payload::{Payload, PayloadBuilder};
+use crate::payload::{Payload, PayloadBuilder, shared_len};
 use crate::proto::etcdserverpb as pb;
 
 pub(super) fn decode_range(message: &Bytes) -> Result<Query, GrpcStatus> {
@@ -124,7 +124,7 @@ pub(super) fn encode_range(
     range: &RangeAnswer,
     out: &mut PayloadBuilder,
 ) {
-    out.reserve(origin.len(header) + range_len(range) - range_shared(range, out));
+    out.reserve(origin.len(header) + range_len(range) - range_shared(range));
     origin.write(header, out);
     write_range(range, out);
 }
@@ -134,7 +134,7 @@ pub(super) fn encode_range(
 pub fn encode_range_piece(origin: Origin, header: Option<Header>, range: &RangeAnswer) -> Payload {
     let len = header.map_or(0, |header| origin.len(header)) + range_len(range);
     let mut out = PayloadBuilder::sharing(BytesMut::new());
-    out.reserve(write::framed_len(RANGE_RESPONSE, len) - range_shared(range, &out));
+    out.reserve(write::framed_len(RANGE_RESPONSE, len) - range_shared(range));
     write::open(&mut out, RANGE_RESPONSE, len);
     if let Some(header) = header {
         origin.write(header, &mut out);
@@ -151,7 +151,7 @@ pub(super) fn encode_put(
     prev: Option<&Bytes>,
     out: &mut PayloadBuilder,
 ) {
-    out.reserve(origin.len(header) + put_len(prev) - put_shared(prev, out));
+    out.reserve(origin.len(header) + put_len(prev) - put_shared(prev));
     origin.write(header, out);
     write_put(prev, out);
 }
@@ -162,7 +162,7 @@ pub(super) fn encode_delete_range(
     delete: &DeleteAnswer,
     out: &mut PayloadBuilder,
 ) {
-    out.reserve(origin.len(header) + delete_len(delete) - delete_shared(delete, out));
+    out.reserve(origin.len(header) + delete_len(delete) - delete_shared(delete));
     origin.write(header, out);
     write_delete(delete, out);
 }
@@ -180,9 +180,9 @@ pub(super) fn range_len(range: &RangeAnswer) -> usize {
     range.kvs.encoded_len() + write::flag_len(3, range.more) + write::int_len(4, range.count)
 }
 
-/// How many bytes of the answer `out` would share instead of copying.
-pub(super) fn range_shared(range: &RangeAnswer, out: &PayloadBuilder) -> usize {
-    pairs_shared(&range.kvs, out)
+/// How many bytes of the answer are shared instead of copied.
+pub(super) fn range_shared(range: &RangeAnswer) -> usize {
+    pairs_shared(&range.kvs)
 }
 
 pub(super) fn write_pairs<const FIELD: u8>(pairs: &Pairs<FIELD>, out: &mut PayloadBuilder) {
@@ -195,8 +195,8 @@ pub(super) fn write_pairs<const FIELD: u8>(pairs: &Pairs<FIELD>, out: &mut Paylo
     out.extend_from_slice(pairs.rest());
 }
 
-pub(super) fn pairs_shared<const FIELD: u8>(pairs: &Pairs<FIELD>, out: &PayloadBuilder) -> usize {
-    let shared = pairs.chunks().iter().map(|chunk| out.shared_len(chunk)).sum();
+pub(super) fn pairs_shared<const FIELD: u8>(pairs: &Pairs<FIELD>) -> usize {
+    let shared = pairs.chunks().iter().map(shared_len).sum();
     pairs.unread().map_or(shared, |unread| unread.bytes)
 }
 
@@ -210,8 +210,8 @@ pub(super) fn put_len(prev: Option<&Bytes>) -> usize {
     prev.map_or(0, |prev| write::framed_len(2, prev.len()))
 }
 
-pub(super) fn put_shared(prev: Option<&Bytes>, out: &PayloadBuilder) -> usize {
-    prev.map_or(0, |prev| out.shared_len(prev))
+pub(super) fn put_shared(prev: Option<&Bytes>) -> usize {
+    prev.map_or(0, shared_len)
 }
 
 pub(super) fn write_delete(delete: &DeleteAnswer, out: &mut PayloadBuilder) {
@@ -223,6 +223,6 @@ pub(super) fn delete_len(delete: &DeleteAnswer) -> usize {
     write::int_len(2, delete.deleted) + delete.prev_kvs.encoded_len()
 }
 
-pub(super) fn delete_shared(delete: &DeleteAnswer, out: &PayloadBuilder) -> usize {
-    pairs_shared(&delete.prev_kvs, out)
+pub(super) fn delete_shared(delete: &DeleteAnswer) -> usize {
+    pairs_shared(&delete.prev_kvs)
 }

@@ -270,7 +270,7 @@ const RESPONSES: u32 = 3;
 pub(super) fn encode(origin: Origin, header: Header, answer: &TxnAnswer, out: &mut PayloadBuilder) {
     let mut sizes = Vec::new();
     let body = measure(answer, &mut sizes);
-    out.reserve(origin.len(header) + body - shared(answer, out));
+    out.reserve(origin.len(header) + body - shared(answer));
     origin.write(header, out);
     write_txn(answer, &mut sizes.into_iter(), out);
 }
@@ -289,14 +289,14 @@ fn measure(answer: &TxnAnswer, sizes: &mut Vec<usize>) -> usize {
     len
 }
 
-/// How many bytes of the answer `out` would share instead of copying.
-fn shared(answer: &TxnAnswer, out: &PayloadBuilder) -> usize {
+/// How many bytes of the answer are shared instead of copied.
+fn shared(answer: &TxnAnswer) -> usize {
     let of_op = |op: &OpAnswer| match op {
-        OpAnswer::Range(_, range) => kv::range_shared(range, out),
-        OpAnswer::Put(_, prev) => kv::put_shared(prev.as_ref(), out),
-        OpAnswer::DeleteRange(_, delete) => kv::delete_shared(delete, out),
-        OpAnswer::Txn(txn) => shared(txn, out),
-        OpAnswer::UnreadPut(_, prev) => kv::pairs_shared(prev, out),
+        OpAnswer::Range(_, range) => kv::range_shared(range),
+        OpAnswer::Put(_, prev) => kv::put_shared(prev.as_ref()),
+        OpAnswer::DeleteRange(_, delete) => kv::delete_shared(delete),
+        OpAnswer::Txn(txn) => shared(txn),
+        OpAnswer::UnreadPut(_, prev) => kv::pairs_shared(prev),
     };
     answer.ops.iter().map(of_op).sum()
 }

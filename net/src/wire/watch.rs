@@ -15,7 +15,7 @@ use super::header::Origin;
 use super::status::malformed_stream;
 use super::{decode, read, write};
 use crate::call::GrpcStatus;
-use crate::payload::{Payload, PayloadBuilder};
+use crate::payload::{Payload, PayloadBuilder, shared_len};
 use crate::proto::etcdserverpb as pb;
 use crate::proto::etcdserverpb::watch_create_request::FilterType;
 use crate::proto::etcdserverpb::watch_request::RequestUnion;
@@ -67,22 +67,11 @@ pub fn watch_payload(
     payload
 }
 
-pub fn encode_watch_response(
-    origin: Origin,
-    term: Term,
-    response: &WatchResponse,
-    out: &mut BytesMut,
-) {
-    let mut whole = PayloadBuilder::copying(std::mem::take(out));
-    assemble(origin, term, response, &mut whole);
-    *out = whole.into_copied();
-}
-
 fn assemble(origin: Origin, term: Term, response: &WatchResponse, out: &mut PayloadBuilder) {
     let header = Header { revision: response.revision, term };
     let copied = |event: &WatchEvent| {
-        let previous = event.prev_kv.as_ref().map_or(0, |previous| out.shared_len(previous));
-        write::framed_len(EVENTS, event_len(event)) - out.shared_len(&event.kv) - previous
+        let previous = event.prev_kv.as_ref().map_or(0, shared_len);
+        write::framed_len(EVENTS, event_len(event)) - shared_len(&event.kv) - previous
     };
     let events: usize = response.events.iter().map(copied).sum();
     out.reserve(origin.len(header) + fields_len(response) + events);

@@ -85,8 +85,8 @@ fn request() -> impl Strategy<Value = RangeRequest> {
 fn unary(world: &mut World, message: &Bytes) -> Result<RangeResponse, GrpcStatus> {
     let query = wire::decode_query(Method::Range, message, &WireLimits::default())?;
     let answer = world.ask(query).map_err(wire::status_of)?;
-    let mut encoded = BytesMut::new();
-    wire::encode_answer(ORIGIN, &answer, &mut encoded);
+    let payload = wire::answer_payload(ORIGIN, &answer, &mut BytesMut::new());
+    let encoded = Bytes::from_iter(payload.pieces().flatten().copied());
     Ok(RangeResponse::decode(encoded).expect("an answer can be read"))
 }
 
