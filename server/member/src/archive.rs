@@ -17,9 +17,8 @@ use holdfast_archive::archiver::{Archiver, Counts, Done, Fork, Gap, Order, Pace,
 use holdfast_archive::inventory::Retention;
 use holdfast_archive::name::Timeline;
 use holdfast_archive::time::Time;
-use holdfast_core::api::status::{Role, Status};
-use holdfast_core::entry::Entry;
-use holdfast_core::id::{ClusterId, Index, Revision};
+use holdfast_core::api::status::Role;
+use holdfast_core::id::{ClusterId, Index};
 use holdfast_core::machine;
 use holdfast_core::store::{Mark, View};
 use holdfast_core::time::Instant;
@@ -101,7 +100,12 @@ impl Archive {
     /// Takes the results of a turn from the driver, and starts the work that is due. The driver's
     /// deadline may be earlier afterwards.
     pub(crate) fn start_due_work(&mut self, now: Instant, driver: &mut Driver) {
-        self.applied(now, &mut driver.output.applied);
+        if !driver.output.applied.is_empty() {
+            let time = self.store.time();
+            for (entry, revision) in driver.output.applied.drain(..) {
+                self.archiver.applied(entry, revision, (now, time));
+            }
+        }
         let durable = driver.node().durable_last().index;
         let first = driver.wal().first_index().unwrap_or(durable.next());
         self.archiver.log_begins(now, first, &|| driver.wal().terms());
@@ -113,7 +117,10 @@ impl Archive {
         if driver.take_confirmed() {
             self.archiver.confirmed();
         }
-        self.turned(now, (&driver.output.status, durable), &|| driver.engine().snapshot());
+        self.start_orders(now, driver, durable);
+        self.warn_of_gap();
+        self.warn_of_fork();
+        self.failure.set(self.present_failure(now));
         while let Some(question) = self.archiver.take_question() {
             match question {
                 Question::Entries { from, below, bytes_max } => {
@@ -162,35 +169,6 @@ impl Archive {
         }
     }
 
-    /// A step of [`Archive::start_due_work`]: takes the applied entries out of `entries`. Each comes with the
-    /// newest revision after it.
-    pub fn applied(&mut self, now: Instant, entries: &mut Vec<(Entry, Revision)>) {
-        if entries.is_empty() {
-            return;
-        }
-        let time = self.store.time();
-        for (entry, revision) in entries.drain(..) {
-            self.archiver.applied(entry, revision, (now, time));
-        }
-    }
-
-    /// A step of [`Archive::start_due_work`]: starts the orders that are due. `state` returns the published
-    /// state, and the log is durable up to `durable`.
-    ///
-    /// A caller without a [`Driver`] calls [`Archive::applied`] and this method after each turn,
-    /// and never `start_due_work`. Then the entries wait in memory, and no completion records are written.
-    pub fn turned(
-        &mut self,
-        now: Instant,
-        (status, durable): (&Status, Index),
-        state: &dyn Fn() -> Snapshot,
-    ) {
-        self.start_orders(now, status, durable, state);
-        self.warn_of_gap();
-        self.warn_of_fork();
-        self.failure.set(self.present_failure(now));
-    }
-
     fn present_failure(&self, now: Instant) -> Option<String> {
         let is_failing = self.archiver.is_failing(now) || !self.has_answered;
         if let Some(error) = is_failing.then(|| self.store.last_error()).flatten() {
@@ -200,13 +178,9 @@ impl Archive {
         self.archiver.is_late(now).then(lag)
     }
 
-    fn start_orders(
-        &mut self,
-        now: Instant,
-        status: &Status,
-        durable: Index,
-        state: &dyn Fn() -> Snapshot,
-    ) {
+    /// Starts the orders that are due. The log is durable up to `durable`.
+    fn start_orders(&mut self, now: Instant, driver: &Driver, durable: Index) {
+        let (status, state) = (&driver.output.status, || driver.engine().snapshot());
         self.archiver.leads(status.role == Role::Leader, status.last.index);
         self.store.take_done(&mut self.done);
         self.has_answered |= !self.done.is_empty();
@@ -228,7 +202,7 @@ impl Archive {
             births: machine::started(&state()).into_values().map(|one| one.birth).collect(),
         };
         while let Some(order) = self.archiver.next(&seen) {
-            self.store.start(order, state);
+            self.store.start(order, &state);
         }
         if let Some(timeline) = self.archiver.timeline().filter(|one| *one != self.timeline) {
             self.timeline = timeline;

@@ -48,7 +48,6 @@ use crate::time::Time;
 mod anchors;
 mod cleaning;
 mod completion;
-mod copies;
 mod interface;
 mod keys;
 mod log_objects;
@@ -57,7 +56,6 @@ mod timelines;
 
 use cleaning::Cleaning;
 use completion::Completion;
-use copies::Copies;
 pub use interface::{Counts, Done, Gap, Order, Pace, Question, Seen};
 use keys::Keys;
 use log_objects::OpenLogObject;
@@ -119,7 +117,7 @@ struct Stop {
     is_given_up: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Archiver {
     cluster: ClusterId,
     retention: Retention,
@@ -127,8 +125,6 @@ pub struct Archiver {
     backlog: Backlog,
     /// Whether the entries that were in the log at the start have yet to be added to the backlog.
     is_backlog_new: bool,
-    /// In-memory copies of the backlog's entries, until the caller reports where its log begins.
-    copies: Option<Copies>,
     /// Up to this moment, the archive needs no more entries from this member.
     archived: Moment,
     /// Bytes of the entries applied since the last read of the log, or the last check of the
@@ -182,35 +178,8 @@ impl Archiver {
             pace,
             backlog: Backlog::new(before.applied, before.revision),
             is_backlog_new: true,
-            copies: Some(Copies::new(&pace)),
             archived: Moment { at: before.applied, ..Moment::default() },
-            fresh_bytes: 0,
-            late_upto: Index(0),
-            timelines: Timelines::default(),
-            keys: Keys::default(),
-            resume: None,
-            charge: None,
-            under_way: None,
-            questions: Vec::new(),
-            saving: None,
-            cleaning: Cleaning::default(),
-            completion: Completion::default(),
-            next: Instant::default(),
-            next_look: Instant::default(),
-            next_save: Instant::default(),
-            next_search: Instant::default(),
-            save_failures: 0,
-            failures: 0,
-            read_failures: 0,
-            incomplete_since: None,
-            oldest_base: None,
-            is_gap_counted: false,
-            gaps_counted: Index(0),
-            unreported_gap: None,
-            time: Time::default(),
-            leads: false,
-            stop: None,
-            counts: Counts::default(),
+            ..Archiver::default()
         }
     }
 
@@ -310,10 +279,8 @@ impl Archiver {
         let previous = self.backlog.note_upto(last);
         let time_before = previous.and_then(|note| note.time);
         let anchor = Anchor::of(&entry).or(previous.and_then(|note| note.anchor));
-        let Dated { entry, time } = Dated::new(entry, time_before, time);
-        let (index, time) = (at.index, Some(time));
+        let (index, time) = (at.index, Some(Dated::new(entry, time_before, time).time));
         self.backlog.push(at, Note { index, revision, time, has_own_time, anchor, since: now });
-        self.keep_copy(now, entry);
         // After a burst of writes, a follower checks the archive early, so that its log can drop
         // the entries that are archived.
         let enough = if self.leads { self.pace.piece_bytes } else { self.pace.base_bytes };
@@ -325,11 +292,8 @@ impl Archiver {
 
     /// Tells the archiver, after the applied entries of a turn, that the log begins with the entry
     /// `first`. `terms` returns the entry before that one, then the first entry of each later term.
-    ///
-    /// Without this call, the archiver keeps the applied entries in memory, and the caller need not
-    /// answer its questions.
+    /// It must be called before [`Archiver::next`].
     pub fn log_begins(&mut self, now: Instant, first: Index, terms: &dyn Fn() -> Vec<Position>) {
-        self.copies = None;
         if std::mem::take(&mut self.is_backlog_new) {
             self.backlog.extend_back(&terms(), now);
             self.forget_archive();
@@ -367,7 +331,6 @@ impl Archiver {
 
     /// The next order, if it is time for one. May queue a question for the caller instead.
     pub fn next(&mut self, seen: &Seen) -> Option<Order> {
-        self.use_copies(seen.now);
         if self.under_way.is_some() || seen.now < self.next {
             return None;
         }
@@ -390,9 +353,6 @@ impl Archiver {
         }
         let is_in_charge = self.is_in_charge(seen.now) && !seen.births.is_empty();
         let order = if is_in_charge { self.order(seen) } else { self.watch() };
-        if order.is_none() && self.read_copies(seen.now) {
-            return self.next(seen);
-        }
         if order.is_none() && self.under_way.is_none() {
             self.next = match is_in_charge {
                 true if self.delays_stop() => soon,
@@ -595,7 +555,6 @@ impl Archiver {
     /// Restarts the backlog after a peer's snapshot has replaced the member's state and log.
     fn replace_backlog(&mut self, at: Position, revision: Revision) {
         self.backlog = Backlog::new(at, revision);
-        self.clear_copies();
         self.forget_archive();
     }
 

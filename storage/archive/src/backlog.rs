@@ -65,6 +65,12 @@ pub(crate) struct Backlog {
     pub(crate) own_snapshot: Option<Moment>,
 }
 
+impl Default for Backlog {
+    fn default() -> Backlog {
+        Backlog::new(Position::default(), Revision::EMPTY)
+    }
+}
+
 impl Backlog {
     /// An empty backlog that follows a state. `before` is that state's last entry.
     pub(crate) fn new(before: Position, revision: Revision) -> Backlog {

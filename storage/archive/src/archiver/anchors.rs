@@ -21,7 +21,7 @@ pub(super) type Surveyed = Box<(UnderWay, Catalog)>;
 impl Archiver {
     /// The entry that must be read next to find the anchor (last entry with commands) up to `index`.
     pub(super) fn unread(&self, index: Index) -> Option<Index> {
-        self.backlog.anchor(index).err().filter(|_| self.copies.is_none())
+        self.backlog.anchor(index).err()
     }
 
     /// Asks the caller for an entry. The listing in `waits` is evaluated once the entry has arrived.

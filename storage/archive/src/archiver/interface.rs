@@ -22,8 +22,7 @@ pub struct Pace {
     /// The most versions of one log object, each longer than the one before.
     pub piece_versions: u32,
     /// The most bytes of log files that a member keeps only because the archive lacks their
-    /// entries. A small disk lowers this limit. If the caller provides no log, the limit applies to
-    /// the entries in memory instead, and its default is 64 MiB.
+    /// entries. A small disk lowers this limit.
     pub waiting_bytes: u64,
     /// A snapshot is made when the log since the last snapshot reaches both this size and the size
     /// of that snapshot.

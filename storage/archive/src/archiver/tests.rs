@@ -15,7 +15,6 @@ mod drill;
 mod keys;
 mod queue;
 mod rollback;
-mod without_log;
 
 const PACE: Pace = Pace {
     pause: Duration::from_secs(2),
