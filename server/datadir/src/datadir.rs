@@ -121,13 +121,6 @@ impl DataDir {
         self.layout.data_dir.display().to_string()
     }
 
-    /// Marks the directory's data as unusable, and records why. This is for a member that lost its
-    /// data, restarted empty, and was refused by its peers. Without the mark, a member that founded
-    /// its cluster alone would serve clients after each start, until a peer refused it again.
-    pub fn mark_unusable(&self, why: &Fault) -> io::Result<()> {
-        mark_unusable(&self.holdfast(), why)
-    }
-
     /// Records permanently that the member's files must not be used again. The next open moves them
     /// aside. `disk` must be the disk that the caller has locked.
     pub fn abandon(&self, disk: Arc<FileDisk>) -> Result<(), Cause> {
@@ -440,7 +433,10 @@ fn exclusive(file: io::Result<File>, folder: &Path) -> Result<Lock, Obstacle> {
     }
 }
 
-/// As [`DataDir::mark_unusable`], for the folder of Holdfast's files.
+/// Marks the data in the folder of Holdfast's files as unusable, and records why. This is for a
+/// member that lost its data, restarted empty, and was refused by its peers. Without the mark, a
+/// member that founded its cluster alone would serve clients after each start, until a peer refused
+/// it again.
 pub fn mark_unusable(folder: &Path, why: &Fault) -> io::Result<()> {
     write_file(&folder.join(DISOWNED), why.to_string().as_bytes())
 }
@@ -456,7 +452,7 @@ pub(crate) fn refuse_disowned(folder: &Path) -> Result<(), Cause> {
     }
 }
 
-/// The file that [`DataDir::mark_unusable`] writes.
+/// The file that [`mark_unusable`] writes.
 const DISOWNED: &str = "disowned";
 
 const ARCHIVED: &str = "archived";

@@ -27,7 +27,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_core::api::response::Member;
-use holdfast_core::entry::HardState;
 use holdfast_core::id::{ClusterId, Index, MemberId, Position, Revision, Term};
 use holdfast_core::machine::{self, raise};
 use holdfast_core::store::{Cause, View};
@@ -89,7 +88,7 @@ pub fn perform(config: &Config, disk: &Arc<FileDisk>, etcd: &EtcdDir) -> Result<
         let _ = discard_import(&layout);
     }
     // A start gives no advice for a setting. Its advice for other kinds is about a member's own files.
-    let Made { revision, records } = made.map_err(unfit)?;
+    let (revision, records) = made.map_err(unfit)?;
     prefer_side(&layout, config.wal_dir.as_deref())?;
     etcd.warnings.iter().for_each(|warning| warn!("{warning}"));
     info!(
@@ -101,18 +100,13 @@ pub fn perform(config: &Config, disk: &Arc<FileDisk>, etcd: &EtcdDir) -> Result<
     Ok(())
 }
 
-struct Made {
-    revision: i64,
-    records: u64,
-}
-
-fn make(config: &Config, disk: &Arc<FileDisk>, etcd: &EtcdDir) -> Result<Made, Cause> {
+/// Returns the newest revision, and the number of records.
+fn make(config: &Config, disk: &Arc<FileDisk>, etcd: &EtcdDir) -> Result<(i64, u64), Cause> {
     let identity = identity_of(etcd);
     let (index, term) = etcd.log.last();
     let term = term.max(etcd.log.hard_state().term).max(1);
     let at = Position { index: Index(index), term: Term(term) };
-    let hard_state = HardState { term: at.term, vote: None, commit: at.index };
-    let mut store = Volumes::begin_import(disk.clone(), identity, at, hard_state)?;
+    let mut store = Volumes::begin_import(disk.clone(), identity, at)?;
     let members = members_of(etcd);
     let removed = &etcd.state.members_removed;
     let target = NewState { at, members: &members, removed, bump: None };
@@ -137,7 +131,7 @@ fn make(config: &Config, disk: &Arc<FileDisk>, etcd: &EtcdDir) -> Result<Made, C
     }
     let revision = store.mark().revision.0;
     end(store)?;
-    Ok(Made { revision, records })
+    Ok((revision, records))
 }
 
 fn may_have_other_voters(etcd: &EtcdDir) -> bool {
@@ -157,14 +151,7 @@ pub fn identity_of(etcd: &EtcdDir) -> EngineIdentity {
 
 /// The members in etcd's database.
 pub fn members_of(etcd: &EtcdDir) -> Vec<Member> {
-    let members = etcd.state.members.iter().map(|member| Member {
-        id: MemberId(member.id),
-        name: member.name.clone(),
-        peer_urls: member.peer_urls.clone(),
-        client_urls: member.client_urls.clone(),
-        is_learner: member.is_learner,
-    });
-    let mut members: Vec<Member> = members.collect();
+    let mut members = database::members_of(&etcd.state);
     members.sort_by_key(|member| member.id);
     members
 }

@@ -34,7 +34,6 @@ use holdfast_archive::name::Timeline;
 use holdfast_archive::time::Time;
 use holdfast_core::api::request::Raise;
 use holdfast_core::api::response::Member;
-use holdfast_core::entry::HardState;
 use holdfast_core::id::{Position, Revision};
 use holdfast_core::machine::raise;
 use holdfast_core::store::{Cause, View};
@@ -169,9 +168,7 @@ fn make(
     let source = &OpenSource::open(order)?;
     let (member, cluster) = ids::of(config);
     let members = ids::initial_members(config);
-    let hard_state = HardState { term: at.term, vote: None, commit: at.index };
-    let mut store =
-        Volumes::begin_import(disk, EngineIdentity { cluster, member }, at, hard_state)?;
+    let mut store = Volumes::begin_import(disk, EngineIdentity { cluster, member }, at)?;
     let bump = order.bump_revision.filter(|bump| *bump > 0);
     let new_state = NewState { at, members: &members, removed: &[], bump };
     let importer = Importer { config, new_state, store: &mut store, progress };

@@ -14,43 +14,27 @@ pub mod dns;
 pub(crate) mod members;
 pub(crate) mod service;
 
-use std::time::Duration;
-
 use futures_util::future::LocalBoxFuture;
-use holdfast_core::store::{Cause, Fault, FaultKind, SystemError};
+use holdfast_core::store::{Cause, Fault};
 use holdfast_settings::config::{Config, Discovery, MemberUrl, ids, initial_members};
 
+use crate::start::join::wrong;
+
 /// The configuration of a new member with the initial cluster from discovery; `None` if no
-/// discovery is configured. Blocks until the members are found.
+/// discovery is configured.
 ///
 /// # Errors
 /// The members cannot be found, or this member is not among them.
-pub fn complete(config: &Config) -> Result<Option<Config>, Fault> {
-    let Some(discovery) = &config.discovery else { return Ok(None) };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| {
-        fault(discovery, FaultKind::System(SystemError::of(&error)).because(error))
-    })?;
-    let found = runtime.block_on(completed(config));
-    // The wait is limited, because the system's resolver may still be busy with a slow lookup.
-    runtime.shutdown_timeout(Duration::from_millis(100));
-    found
-}
-
-/// As [`complete`], on the current event loop.
 pub(crate) fn completed(config: &Config) -> LocalBoxFuture<'_, Result<Option<Config>, Fault>> {
     Box::pin(async move {
         let Some(discovery) = &config.discovery else { return Ok(None) };
-        find(config, discovery).await.map(Some).map_err(|cause| fault(discovery, cause))
+        let place = match discovery {
+            Discovery::Records { domain, .. } => domain.clone(),
+            Discovery::Service(service) => service.endpoints.join(","),
+        };
+        let found = find(config, discovery).await;
+        found.map(Some).map_err(|cause| cause.at("cannot discover the cluster", place))
     })
-}
-
-fn fault(discovery: &Discovery, cause: Cause) -> Fault {
-    let place = match discovery {
-        Discovery::Records { domain, .. } => domain.clone(),
-        Discovery::Service(service) => service.endpoints.join(","),
-    };
-    cause.at("cannot discover the cluster", place)
 }
 
 async fn find(config: &Config, discovery: &Discovery) -> Result<Config, Cause> {
@@ -74,8 +58,4 @@ async fn find(config: &Config, discovery: &Discovery) -> Result<Config, Cause> {
     };
     found.initial_cluster = initial_members(&list, &config.name).map_err(wrong)?;
     Ok(found)
-}
-
-fn wrong(why: impl std::fmt::Display) -> Cause {
-    FaultKind::Setting.because(why)
 }

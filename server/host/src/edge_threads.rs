@@ -41,6 +41,8 @@ use holdfast_telemetry::edge_reports::EdgeReports;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tracing::{info, warn};
 
+use crate::start::serving::FurtherEdges;
+
 /// The most edge threads if the flag does not set their number. One driver cannot keep more busy.
 const CHOSEN_MAX: usize = 8;
 
@@ -145,7 +147,7 @@ impl EdgeThreads {
     ) -> std::io::Result<Running> {
         let (orders, taken) = mpsc::channel(ORDERS_MAX);
         let (runtime, bell) = (self.runtime, mailboxes.clone());
-        let helpers = HelperThreads::start(move || bell.ring())?;
+        let helpers = HelperThreads::start(move || bell.ring());
         let guard = PanicGuard { failure: self.failure.clone(), edge: number };
         let (start, started) = oneshot::channel();
         let thread = std::thread::Builder::new().name(format!("holdfast-edge{number}"));
@@ -169,25 +171,8 @@ impl EdgeThreads {
         Ok(Running { orders, handle })
     }
 
-    pub(crate) fn stop(&self) {
-        self.threads.iter().for_each(|thread| thread.mailboxes.stop());
-    }
-
-    pub(crate) fn connections(&self) -> usize {
-        self.threads.iter().map(|thread| thread.mailboxes.connections()).sum()
-    }
-
     pub(crate) fn tallies(&self) -> impl Iterator<Item = &Arc<CallStatistics>> {
         self.threads.iter().map(|thread| thread.mailboxes.tallies())
-    }
-
-    /// Adds the threads' counters to `counts`. A thread that does not answer in time is left out.
-    pub(crate) async fn add_counts(&self, mut counts: ServiceCounts) -> ServiceCounts {
-        for own in self.ask(Order::Count).await {
-            counts.edge = counts.edge.with(own.edge);
-            counts.heat.extend(own.heat);
-        }
-        counts
     }
 
     /// The answers of the threads that answer in time.
@@ -204,9 +189,19 @@ impl EdgeThreads {
         }
         answers
     }
+}
+
+impl FurtherEdges for EdgeThreads {
+    fn stop(&self) {
+        self.threads.iter().for_each(|thread| thread.mailboxes.stop());
+    }
+
+    fn connections(&self) -> usize {
+        self.threads.iter().map(|thread| thread.mailboxes.connections()).sum()
+    }
 
     /// Waits until a thread panics, and returns the fault.
-    pub(crate) async fn failed(&self) -> Fault {
+    async fn failed(&self) -> Fault {
         loop {
             let fault = self.failure.fault.lock().unwrap_or_else(PoisonError::into_inner).take();
             match fault {
@@ -218,8 +213,14 @@ impl EdgeThreads {
 }
 
 impl EdgeReports for EdgeThreads {
-    fn add_counts(&self, counts: ServiceCounts) -> LocalBoxFuture<'_, ServiceCounts> {
-        Box::pin(EdgeThreads::add_counts(self, counts))
+    fn add_counts(&self, mut counts: ServiceCounts) -> LocalBoxFuture<'_, ServiceCounts> {
+        Box::pin(async move {
+            for own in self.ask(Order::Count).await {
+                counts.edge = counts.edge.with(own.edge);
+                counts.heat.extend(own.heat);
+            }
+            counts
+        })
     }
 
     fn add_delays(&self, delays: Delays) -> LocalBoxFuture<'_, Delays> {

@@ -19,12 +19,9 @@ pub(crate) fn check(config: &Config, owns_process: bool) -> Result<(), Fault> {
     ];
     for (flag, is_set, feature, is_built) in needs {
         if is_set && !is_built {
-            return Err(Fault::of(
-                FaultKind::Setting,
-                "cannot use a setting",
-                flag,
-                missing(feature),
-            ));
+            return Err(FaultKind::Setting
+                .because(missing(feature))
+                .at("cannot use a setting", flag));
         }
     }
     Ok(())

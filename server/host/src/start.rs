@@ -96,9 +96,7 @@ pub fn run<'a>(
 ) -> LocalBoxFuture<'a, Result<(), Failure>> {
     Box::pin(async move {
         features::check(config, hosting.owns_process)?;
-        config.check_tls().map_err(|why| {
-            Fault::of(FaultKind::Setting, "cannot prepare TLS", "the settings", why)
-        })?;
+        config.check_tls().map_err(|why| wrong(why).at("cannot prepare TLS", "the settings"))?;
         archive_checks::check_settings(config)?;
         let machine = RealMachine(hosting);
         let member = async || run_on(machine, config, control).await;
@@ -365,10 +363,6 @@ fn remove_log(disk: &dyn Disk) -> std::io::Result<()> {
     files.try_for_each(|(file, _)| disk.perform(DiskOp::Remove { file }).map(drop))
 }
 
-fn raise_above(archived: Revision) -> Raise {
-    Raise { archived, unix_ms: wall_clock().0, ..Raise::default() }
-}
-
 fn member_config(
     config: &Config,
     disk: &dyn Disk,
@@ -385,7 +379,7 @@ fn member_config(
     let seed = identity::random().map_err(entropy)?;
     let (quota_bytes, quota_shown) = quota(config.quota_backend_bytes, disk.space());
     let limits = Limits { quota_bytes, ..budget.limits(config) };
-    let cache = budget.fixed_cache();
+    let (cache, archived) = (budget.fixed_cache(), forced_above.unwrap_or_default());
     let texts = |urls: &[MemberUrl]| urls.iter().map(MemberUrl::to_string).collect();
     let advertised =
         Advertised { name: config.name.clone(), peer_urls: texts(&config.initial_advertise_peer) };
@@ -401,7 +395,7 @@ fn member_config(
             seed,
             genesis,
             force_new: forced_above.is_some(),
-            raise: raise_above(forced_above.unwrap_or_default()),
+            raise: Raise { archived, unix_ms: wall_clock().0, ..Raise::default() },
             accepted_copy: config.accepted_copy,
             archives: config.archive.is_some(),
             advertised: Some(advertised.clone()),
@@ -428,14 +422,7 @@ fn member_config(
         tls,
         spans: None,
         slow: config.slow,
-        auth: auth_options(&config.auth).map_err(|cause| {
-            Fault::of(
-                FaultKind::Setting,
-                "cannot read the keys of --auth-token",
-                "the command line",
-                cause,
-            )
-        })?,
+        auth: auth_options(&config.auth)?,
         further_edges: config.edge_threads.unwrap_or_else(|| chosen(cores())),
         pool_bytes: budget.0 / 16,
     })
@@ -445,10 +432,11 @@ fn member_config(
 ///
 /// # Errors
 /// A key file cannot be read, or does not fit the signing method.
-fn auth_options(flags: &AuthFlags) -> Result<AuthOptions, String> {
+fn auth_options(flags: &AuthFlags) -> Result<AuthOptions, Fault> {
+    let refused = |why| wrong(why).at("cannot read the keys of --auth-token", "the command line");
     let tokens = match &flags.token {
         TokenFlag::Simple => TokenOptions::Simple { ttl: flags.token_ttl },
-        TokenFlag::Jwt(options) => TokenOptions::Jwt(Signer::load(options)?),
+        TokenFlag::Jwt(options) => TokenOptions::Jwt(Signer::load(options).map_err(refused)?),
         TokenFlag::Nothing => TokenOptions::Nothing,
     };
     Ok(AuthOptions { bcrypt_cost: flags.bcrypt_cost, tokens, ..AuthOptions::default() })
@@ -537,12 +525,7 @@ async fn member_identity(
 /// The flags, the data directory or the certificates cannot be used.
 pub fn is_cluster_empty(config: &Config) -> Result<bool, Fault> {
     if let Some(flaw) = &config.initial_flaw {
-        return Err(Fault::of(
-            FaultKind::Setting,
-            "cannot use --initial-cluster",
-            "the command line",
-            flaw,
-        ));
+        return Err(wrong(flaw).at("cannot use --initial-cluster", "the command line"));
     }
     let directory = machine::RealDirectory::open(config, Duration::MAX).map_err(
         |(Failure::InUse(fault) | Failure::Refused(fault) | Failure::Halted(fault))| fault,

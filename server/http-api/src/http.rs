@@ -125,22 +125,6 @@ pub enum Surface {
     Metrics,
 }
 
-#[derive(Clone, Debug, Default)]
-pub struct AcceptedConnection {
-    /// The bytes that were already read from the connection.
-    pub first_bytes: Bytes,
-    pub is_secure: bool,
-    /// Whether its client's certificate has a common name, which is a user name for gRPC
-    /// (`--client-cert-auth`).
-    pub is_named: bool,
-}
-
-impl From<Bytes> for AcceptedConnection {
-    fn from(first_bytes: Bytes) -> AcceptedConnection {
-        AcceptedConnection { first_bytes, ..AcceptedConnection::default() }
-    }
-}
-
 /// Whether a connection serves `ctl console`. Only ports for gRPC do, because a port of
 /// `--listen-client-http-urls` may be open to clients that must not read keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -209,19 +193,10 @@ pub const HEAD_BYTES_MAX: usize = 64 << 10;
 /// The most header fields of a request; hyper answers 431 to more.
 const HEADERS_MAX: usize = 100;
 
-pub async fn serve<T, P>(io: T, visitor: AcceptedConnection, probe: Rc<P>, options: Rc<HttpOptions>)
-where
-    T: AsyncRead + AsyncWrite + Unpin + 'static,
-    P: Probe + 'static,
-{
-    let transport = Transport::of(visitor.is_secure, visitor.is_named);
-    let known = Visitor { transport, ..Visitor::default() };
-    serve_visitor(io, visitor, known, probe, options).await;
-}
-
-async fn serve_visitor<T, P>(
+/// Serves a connection of HTTP/1. `first_bytes` were already read from it.
+async fn serve<T, P>(
     io: T,
-    accepted: AcceptedConnection,
+    first_bytes: Bytes,
     visitor: Visitor,
     probe: Rc<P>,
     options: Rc<HttpOptions>,
@@ -230,7 +205,6 @@ async fn serve_visitor<T, P>(
     P: Probe + 'static,
 {
     let activity = Rc::new(Activity::default());
-    let AcceptedConnection { first_bytes, is_secure, is_named } = accepted;
     let patience = {
         let options = options.clone();
         move || (options.sleep)(options.head_timeout * options.idle_head_timeouts)
@@ -246,8 +220,8 @@ async fn serve_visitor<T, P>(
             let (activity, line, upgraded) = (activity.clone(), line.clone(), upgraded.clone());
             async move {
                 let _busy = Busy::new(&activity);
-                let (request, client) = (request.map(RequestBody::from), (is_secure, is_named));
-                let response = handle(request, &*probe, &options, client, line, &upgraded).await;
+                let request = request.map(RequestBody::from);
+                let response = handle(request, &*probe, &options, line, &upgraded).await;
                 Ok::<_, Infallible>(response.map(|body| body.noted(&activity)))
             }
         })
@@ -282,25 +256,22 @@ async fn serve_http2_request(
     options: Rc<HttpOptions>,
 ) {
     let certified_user = incoming.certified_user.clone().filter(|name| !name.is_empty());
-    let is_named = certified_user.is_some();
     let patience = || (options.sleep)(options.head_timeout * options.idle_head_timeouts);
     let visitor =
         Visitor { remote: incoming.remote, transport, certified_user, relaying: Relaying::No };
     let handler = async |mut request: Request<RequestBody>, line| {
         request.extensions_mut().insert(visitor);
         // The WebSocket slot is unused, because HTTP/2 forbids the upgrade headers.
-        handle(request, &*probe, &options, (true, is_named), line, &Cell::default()).await
+        handle(request, &*probe, &options, line, &Cell::default()).await
     };
     http2::serve(incoming, patience, handler).await;
 }
 
-/// Checks a request, and answers it. `client` tells whether the client uses TLS, and whether its
-/// certificate names a user.
+/// Checks a request, and answers it.
 async fn handle(
     mut request: Request<RequestBody>,
     probe: &impl Probe,
     options: &HttpOptions,
-    client: (bool, bool),
     line: HangUp,
     upgraded: &Cell<Option<Socket>>,
 ) -> Reply {
@@ -313,7 +284,7 @@ async fn handle(
     }
     let elsewhere = path::normalize(&mut request, options.gateway.is_some());
     let gone = await_start(request.uri().path(), probe, options, &line).await;
-    match gone.or_else(|| refusal(&request, probe, options, client)) {
+    match gone.or_else(|| refusal(&request, probe, options)) {
         Some(refusal) => refusal,
         None => answer(request, elsewhere, probe, options, line, upgraded).await,
     }
@@ -353,12 +324,7 @@ const VERSION_PATIENCE: Duration = Duration::from_millis(500);
 
 /// Refuses a request that has no host or several (RFC 9112, 3.2), or whose host is not allowed.
 /// Also refuses a gateway request whose client certificate names a user.
-fn refusal<B>(
-    request: &Request<B>,
-    probe: &impl Probe,
-    options: &HttpOptions,
-    (is_secure, is_named): (bool, bool),
-) -> Option<Reply> {
+fn refusal<B>(request: &Request<B>, probe: &impl Probe, options: &HttpOptions) -> Option<Reply> {
     // With two `Host` headers, a proxy in front could check a different one than this server.
     match request.headers().get_all(header::HOST).iter().count() {
         0 if request.version() == Version::HTTP_11 => {
@@ -370,12 +336,14 @@ fn refusal<B>(
     if options.surface == Surface::Metrics {
         return None;
     }
-    if !is_secure {
+    if Visitor::transport(request) == Transport::Plain {
         // Only plain connections need the host check. With TLS, the browser itself detects DNS
         // rebinding, because the certificate is for another name.
         return options.access.refusal(request);
     }
     let is_call = is_call(request.uri().path());
+    let is_named =
+        request.extensions().get::<Visitor>().is_some_and(|it| it.certified_user.is_some());
     let is_refused = is_named && is_call && options.gateway.is_some() && probe.is_auth_enabled();
     is_refused.then(|| error(StatusCode::BAD_REQUEST, NAMED))
 }

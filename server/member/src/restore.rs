@@ -36,7 +36,7 @@ pub type Progress<'p> = dyn FnMut(u64, u64) + 'p;
 
 /// Checks the length of a snapshot, and the checksum at its end.
 pub fn check(file: &(impl ReadAt + ?Sized), path: &Path) -> Result<(), Cause> {
-    match check_sum(file, |_| {}) {
+    match check_sum(file) {
         Ok(Sum::Right) => Ok(()),
         Ok(Sum::Missing) => Err(damaged(missing_sum(file, path))),
         Err(error) => Err(failed_check(&error, path)),
@@ -123,11 +123,7 @@ pub fn begin(
     };
     Wal::create_behind(&*disk, wal, log, at, hard_state)?;
     let seed = identity::random().map_err(entropy)?;
-    let options = EngineOptions {
-        cache: Arc::new(ValueCache::new(CACHE_BYTES)),
-        seed,
-        ..EngineOptions::default()
-    };
+    let options = EngineOptions { seed, ..engine_options() };
     Ok(engine::Import::new(disk, identity, options)?.with_threads())
 }
 
@@ -152,8 +148,10 @@ pub fn bump_revision(new_state: &NewState<'_>, store: &mut dyn Store) -> Result<
     fault_of(store)
 }
 
-/// The cache can be small, because a restore seldom reads the data that it writes.
-const CACHE_BYTES: usize = 8 << 20;
+/// The options of a state that is read or written once and in order, so that its cache can be small.
+pub fn engine_options() -> EngineOptions {
+    EngineOptions { cache: Arc::new(ValueCache::new(8 << 20)), ..EngineOptions::default() }
+}
 
 /// The settings of the new state, besides its data.
 #[derive(Clone, Copy)]

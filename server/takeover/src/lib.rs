@@ -90,7 +90,7 @@ const SCRATCH: &str = "snapshot-from-etcd";
 pub struct Takeover {
     config: Rc<MemberConfig>,
     data_dir: Arc<OpenFolder>,
-    tls: Option<TlsFlags>,
+    tls: TlsFlags,
     runtime: TokioRuntime,
     peers: Weak<Peers>,
     services: Rc<RefCell<EdgeServices>>,
@@ -121,7 +121,7 @@ impl Takeover {
     pub fn start(
         member: &Member<TokioRuntime>,
         data_dir: Arc<OpenFolder>,
-        tls: Option<TlsFlags>,
+        tls: TlsFlags,
     ) -> Rc<Takeover> {
         let takeover = Rc::new(Takeover {
             config: member.config.clone(),

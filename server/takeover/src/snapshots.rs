@@ -36,11 +36,12 @@ use holdfast_etcd_peer::{invalid, raftpb};
 use holdfast_etcdfile::ReadAt;
 use holdfast_http::client::streamed;
 use holdfast_member::identity::{self, Hex};
+use holdfast_member::restore::engine_options;
 use holdfast_member::takeover::{Imported, Shipment};
 use holdfast_net::runtime::Runtime;
 use holdfast_net::runtime::aside::start_aside;
 use holdfast_storage::disk::{FileDisk, FileOptions};
-use holdfast_storage::engine::{EngineIdentity, EngineOptions, Import, ValueCache};
+use holdfast_storage::engine::{EngineIdentity, EngineOptions, Import};
 use http::Method;
 use hyper::body::Incoming;
 use tokio::sync::{mpsc, oneshot};
@@ -201,12 +202,8 @@ async fn import(
     let imported = takeover.apart(move |is_wanted| {
         // A crash loses nothing here, because etcd sends the snapshot again.
         let disk = Arc::new(FileDisk::open_with(&folder, FileOptions { no_fsync: true })?);
-        let (cache, seed) = (Arc::new(ValueCache::new(8 << 20)), random()?);
-        let store = Import::new(
-            disk.clone(),
-            owner,
-            EngineOptions { cache, seed, ..EngineOptions::default() },
-        );
+        let options = EngineOptions { seed: random()?, ..engine_options() };
+        let store = Import::new(disk.clone(), owner, options);
         Imported::new(&message, release, &WhileWanted { file, is_wanted }, store?, disk)
     });
     imported.await

@@ -64,9 +64,11 @@ use std::time::Duration;
 use holdfast_core::api::response::{Alarm, Event};
 use holdfast_core::api::status::{Role, Status};
 use holdfast_core::id::{MemberId, Revision};
+use holdfast_core::node::Replacement;
 use holdfast_core::node::fact::Fact;
 use holdfast_core::time::Instant;
 use holdfast_member::archive::Archive;
+use holdfast_member::config::MemberConfig;
 use holdfast_member::edge::{EdgeCounts, reported_size};
 use holdfast_member::identity::Hex;
 use holdfast_member::peers::Peers;
@@ -88,14 +90,13 @@ mod phases;
 mod prefixes;
 mod process;
 mod recent;
-mod replacements;
 mod tls;
 mod work;
 
 use holdfast_member::telemetry::delays::Delays;
 use holdfast_member::telemetry::prefix_usage;
 pub use holdfast_member::telemetry::prefix_usage::PrefixUsage;
-use holdfast_member::telemetry::series::{Counter, Exposition, Gauge};
+use holdfast_member::telemetry::series::{Counter, Exposition};
 
 use ages::Ages;
 use attention::Attention;
@@ -107,7 +108,6 @@ use phases::Phases;
 pub use prefixes::{Part, largest};
 pub use prefixes::{after, between};
 pub use process::resident_bytes;
-use replacements::Replacements;
 use work::Work;
 
 /// The counters that other parts of a member keep. They are read for each scrape.
@@ -183,7 +183,8 @@ pub struct Metrics {
     pub(crate) phases: Phases,
     pub leadership: Leadership,
     pub damage: Damage,
-    pub replacements: Replacements,
+    replacements_begun: Counter,
+    replacements_finished: Counter,
     pub(crate) ages: Ages,
     /// When the last turn ended.
     now: Cell<Instant>,
@@ -195,19 +196,15 @@ pub struct Metrics {
     scrapes: Counter,
     cluster_version: RefCell<Option<String>>,
     leader: Cell<Option<MemberId>>,
-    has_leader: Gauge,
-    is_leader: Gauge,
-    is_learner: Gauge,
+    /// The status after the last turn.
+    status: Cell<Status>,
     leader_changes: Counter,
-    committed: Gauge,
-    applied: Gauge,
-    pending: Gauge,
     failed: Counter,
     lease_expired: Counter,
     lease_renewed: Counter,
     store: Cell<StoreFacts>,
     alarms: RefCell<Vec<Alarm>>,
-    wal_bytes: Gauge,
+    wal_bytes: Counter,
     health: [Counter; 2],
     checks: RefCell<BTreeMap<Check, CheckCounts>>,
     pub tls: Vec<(&'static str, Arc<Tallies>)>,
@@ -228,33 +225,29 @@ impl Metrics {
         Metrics { member, ..Metrics::default() }
     }
 
-    /// Adds the TLS counters, by the name of the endpoint.
-    pub fn with_tls(self, tls: Vec<(&'static str, Arc<Tallies>)>) -> Metrics {
-        Metrics { tls, ..self }
-    }
-
     /// Counts damage that was repaired before the start.
     pub fn count_repairs(&self, places: u64) {
         self.damage.found.add(places);
         self.damage.repaired.add(places);
     }
 
-    pub fn with_memory(self, memory: MemorySources) -> Metrics {
-        Metrics { memory: Some(memory), ..self }
-    }
-
-    pub fn with_disk(self, disk: Arc<dyn Disk>) -> Metrics {
-        Metrics { disk: Some(disk), ..self }
-    }
-
-    pub fn with_config(self, config: &Config) -> Metrics {
+    /// The metrics of a member that runs on `disk`.
+    pub fn of(
+        config: &Config,
+        member: &MemberConfig,
+        memory: MemorySources,
+        disk: Arc<dyn Disk>,
+    ) -> Metrics {
         Metrics {
+            tls: member.tls.tallies(),
+            memory: Some(memory),
+            disk: Some(disk),
             extensive: config.extensive_metrics,
             has_key_names: config.metrics_key_names,
             heartbeat: Some(config.limits.heartbeat),
             gates: Some(config.feature_gates.clone()),
-            work: self.work.with_slow(config.slow.apply),
-            ..self
+            work: Work::new(config.slow.apply),
+            ..Metrics::new(member.boot.member)
         }
     }
 
@@ -298,12 +291,7 @@ impl Metrics {
 
     /// Takes the status and the facts of a turn of the driver.
     pub fn observe(&self, status: &Status, facts: &[Fact]) {
-        self.has_leader.set(u64::from(status.leader.is_some()));
-        self.is_leader.set(u64::from(status.role == Role::Leader));
-        self.is_learner.set(u64::from(status.role == Role::Learner));
-        self.committed.set(status.commit.0);
-        self.applied.set(status.applied.index.0);
-        self.pending.set(status.pending as u64);
+        self.status.set(*status);
         self.attention.observe(status, facts);
         let is_connected =
             |peer: MemberId| self.peers().is_some_and(|peers| peers.is_connected(peer));
@@ -319,7 +307,10 @@ impl Metrics {
                 Fact::ProposalsFailed { commands } => self.failed.add(*commands as u64),
                 Fact::LeaseExpired { .. } => self.lease_expired.add(1),
                 Fact::LeaseRenewed { .. } => self.lease_renewed.add(1),
-                Fact::Replacement(event) => self.replacements.count(event),
+                Fact::Replacement(Replacement::Begun { .. }) => self.replacements_begun.add(1),
+                Fact::Replacement(Replacement::Finished { .. }) => {
+                    self.replacements_finished.add(1)
+                }
                 _ => {}
             }
         }
@@ -359,7 +350,7 @@ impl Metrics {
 
     /// Counts a durable write of the log, with its size and the duration of write and sync.
     pub fn wal_synced(&self, bytes: u64, took: Duration) {
-        self.wal_bytes.set(self.wal_bytes.get().saturating_add(bytes));
+        self.wal_bytes.add(bytes);
         self.work.wal_fsync.observe(took.as_secs_f64());
     }
 
@@ -397,7 +388,7 @@ impl Metrics {
         self.leadership.render(&mut exposition);
         self.damage.render(&mut exposition);
         self.attention.render(&mut exposition);
-        self.replacements.render(&mut exposition);
+        self.render_replacements(&mut exposition);
         if let Some(peers) = self.peers() {
             peers::render(&mut exposition, self.member, &peers);
         }
@@ -418,6 +409,7 @@ impl Metrics {
     }
 
     fn render_server(&self, exposition: &mut Exposition<'_>) {
+        let status = self.status.get();
         let info = |label: &str, value: &str| format!("{{{label}=\"{value}\"}}");
         let id = info("server_id", &Hex::from(self.member).to_string());
         exposition.gauge("etcd_server_id", "This member's id, as a label.").labelled(&id, 1);
@@ -442,25 +434,25 @@ impl Metrics {
         }
         exposition
             .gauge("etcd_server_has_leader", "Whether a leader is known.")
-            .value(self.has_leader.get());
+            .value(u8::from(status.leader.is_some()));
         exposition
             .gauge("etcd_server_is_leader", "Whether this member leads.")
-            .value(self.is_leader.get());
+            .value(u8::from(status.role == Role::Leader));
         exposition
             .gauge("etcd_server_is_learner", "Whether this member has no vote.")
-            .value(self.is_learner.get());
+            .value(u8::from(status.role == Role::Learner));
         exposition
             .counter("etcd_server_leader_changes_seen_total", "Leaders seen, the first included.")
             .value(self.leader_changes.get());
         exposition
             .gauge("etcd_server_proposals_committed_total", "Highest committed log index.")
-            .value(self.committed.get());
+            .value(status.commit.0);
         exposition
             .gauge("etcd_server_proposals_applied_total", "Highest applied log index.")
-            .value(self.applied.get());
+            .value(status.applied.index.0);
         exposition
             .gauge("etcd_server_proposals_pending", "Proposals not yet answered.")
-            .value(self.pending.get());
+            .value(status.pending);
         exposition
             .counter("etcd_server_proposals_failed_total", "Proposals that failed.")
             .value(self.failed.get());
@@ -564,6 +556,15 @@ impl Metrics {
             .counter("holdfast_archive_objects_total", "Objects written to the archive.")
             .value(counts.objects);
         exposition.counter("holdfast_archive_bytes_total", "Their bytes.").value(counts.bytes);
+    }
+
+    fn render_replacements(&self, exposition: &mut Exposition<'_>) {
+        let (begun, finished) = (self.replacements_begun.get(), self.replacements_finished.get());
+        let help = "Replacements of members without data that this member has begun as the leader.";
+        exposition.counter("holdfast_replacements_begun_total", help).value(begun);
+        let help =
+            "Replacements of members without data that this member has finished as the leader.";
+        exposition.counter("holdfast_replacements_finished_total", help).value(finished);
     }
 
     fn render_checks(&self, exposition: &mut Exposition<'_>) {

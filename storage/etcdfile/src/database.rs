@@ -21,14 +21,7 @@ impl<S: ReadAt> Database<S> {
     /// # Errors
     /// The file cannot be read, is damaged, or has no bucket for keys.
     pub fn open(source: S) -> Result<Self, Error> {
-        Self::new(Reader::open(source)?)
-    }
-
-    /// Opens a file through `reader`, so that the caller can set other limits.
-    ///
-    /// # Errors
-    /// As [`Database::open`].
-    pub fn new(reader: Reader<S>) -> Result<Self, Error> {
+        let reader = Reader::open(source)?;
         if reader.bucket(BUCKET.as_bytes())?.is_none() {
             return Err(Error::Foreign);
         }

@@ -31,15 +31,11 @@ pub fn database_bytes(file_bytes: u64) -> u64 {
     if file_bytes % 512 == SUM_BYTES { file_bytes - SUM_BYTES } else { file_bytes }
 }
 
-/// Reads a whole snapshot and compares its checksum. `progress` gets the number of bytes that were
-/// read so far.
+/// Reads a whole snapshot and compares its checksum.
 ///
 /// # Errors
 /// The file cannot be read, or the checksum is wrong.
-pub fn check_sum(
-    source: &(impl ReadAt + ?Sized),
-    mut progress: impl FnMut(u64),
-) -> Result<Sum, Error> {
+pub fn check_sum(source: &(impl ReadAt + ?Sized)) -> Result<Sum, Error> {
     let read_error = |offset| move |cause| holdfast_bolt::Error::Read { offset, cause };
     let size = source.size().map_err(read_error(0))?;
     let end = database_bytes(size);
@@ -54,7 +50,6 @@ pub fn check_sum(
         source.fill(part, offset).map_err(read_error(offset))?;
         sum.update(part);
         offset += part.len() as u64;
-        progress(offset);
     }
     let mut stored = [0; SUM_BYTES as usize];
     source.fill(&mut stored, end).map_err(read_error(end))?;

@@ -19,7 +19,7 @@ pub(super) fn run(line: &Line) -> Result<String, Failure> {
     let (filename, form) = (line.one_operand("snapshot status")?, line.form()?);
     let file = open_snapshot(filename)?;
     let damaged = |why: Error| Failure::from(format!("{}: {why}", filename.display()));
-    check_sum(&file, |_| {}).map_err(|error| failed_check(&error, filename))?;
+    check_sum(&file).map_err(|error| failed_check(&error, filename))?;
     let database = Database::open(&file).map_err(damaged)?;
     let hash = database.checked_hash().map_err(Error::File).map_err(damaged)?;
     let state = database.state().map_err(damaged)?;

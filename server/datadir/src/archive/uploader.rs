@@ -18,7 +18,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_archive::archiver::{Done, Order};
@@ -122,13 +122,8 @@ impl Uploader {
             drop(runtime);
             holdfast_net::runtime::aside::finish(SHUTDOWN);
         };
-        Ok(Uploader {
-            orders,
-            done,
-            fingerprint,
-            error,
-            _thread: OwnedThread::spawn("archive", run)?,
-        })
+        let _thread = OwnedThread::spawn("archive", run)?;
+        Ok(Uploader { orders, done, fingerprint, error, _thread })
     }
 }
 
@@ -156,8 +151,7 @@ async fn wait_for(
 
 impl ArchiveStore for Uploader {
     fn time(&self) -> Time {
-        let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        Time(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+        holdfast_member::archive::wall_clock()
     }
 
     fn start(&mut self, order: Order, state: &dyn Fn() -> Snapshot) {

@@ -23,12 +23,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use holdfast_core::store::Cause;
-use holdfast_etcdfile::{Database, Log, State, V2Store, wal};
+use holdfast_etcdfile::{Database, Error, Log, State, V2Store};
 use holdfast_member::restore::{kind_of, unusable};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
 use super::cause::{advised, failed, unfit};
+use super::layout::has_file;
 
 pub struct EtcdDir {
     pub database: Database<File>,
@@ -55,7 +56,8 @@ impl EtcdDir {
         let file = database_file(data_dir);
         let usual = data_dir.join("member/wal");
         let mut folder = wal_dir.unwrap_or(&usual);
-        let has_log = |folder: &Path| has_log(folder).map_err(|error| unreadable(folder, &error));
+        let has_log =
+            |folder: &Path| has_file(folder, &["wal"]).map_err(|why| advised(why, folder));
         if !has_log(folder)? && has_log(&usual)? {
             folder = &usual;
         }
@@ -177,31 +179,14 @@ fn read_v2_store(file: &Path) -> Result<V2Store, Cause> {
     V2Store::of_snapshot(&bytes).map_err(|why| unusable(why).under(file.display()))
 }
 
-fn damaged(path: &Path, error: &holdfast_etcdfile::Error) -> Cause {
+fn damaged(path: &Path, error: &Error) -> Cause {
+    let names_file = matches!(error, Error::Log { .. } | Error::Unreadable { .. });
     kind_of(error).because(format!(
         "etcd's data is damaged: {}{error}. Nothing was changed. If the machine has lost its power, start etcd \
          there once, because it repairs the end of its log. Otherwise restore a snapshot or the data directory of \
          another member: holdfast util snapshot restore FILE-OR-DIRECTORY --data-dir NEW-DIRECTORY",
-        if names_file(error) { String::new() } else { format!("{}: ", path.display()) }
+        if names_file { String::new() } else { format!("{}: ", path.display()) }
     ))
-}
-
-fn names_file(error: &holdfast_etcdfile::Error) -> bool {
-    use holdfast_etcdfile::Error;
-    matches!(error, Error::Log { .. } | Error::Unreadable { .. })
-}
-
-pub(crate) fn has_log(folder: &Path) -> io::Result<bool> {
-    let files = match fs::read_dir(folder) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
-        files => files?,
-    };
-    for file in files {
-        if wal::is_log(&file?.path()) {
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }
 
 /// Opens the database and locks it, so that no etcd can start. Fails if a running etcd has locked

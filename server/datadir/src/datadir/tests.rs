@@ -51,7 +51,7 @@ fn a_directory_that_is_marked_as_unusable_is_not_used_again() {
     let dir = DataDir::prepare(scratch.path()).expect("is usable");
     drop(dir.open(FileOptions::default()).expect("opens"));
     scratch.write("member/snap/db/superblock", "state");
-    dir.mark_unusable(&Fault::new("it is", "here", "no good")).expect("is ours");
+    mark_unusable(&dir.holdfast(), &Fault::new("it is", "here", "no good")).expect("is ours");
     let error = dir.open(FileOptions::default()).err().expect("is refused");
     assert!(
         error.text.contains("may not be used again") && error.text.contains("no good"),

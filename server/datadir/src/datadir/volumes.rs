@@ -98,8 +98,8 @@ impl Volumes {
         disk: Arc<dyn Disk>,
         identity: EngineIdentity,
         at: Position,
-        hard_state: HardState,
     ) -> Result<Import, Cause> {
+        let hard_state = HardState { term: at.term, vote: None, commit: at.index };
         let volumes = Volumes::of(&*disk);
         let wal = volumes.wal(WalOptions::default());
         volumes.check_new(wal)?;

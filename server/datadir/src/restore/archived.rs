@@ -19,7 +19,6 @@ use holdfast_archive::inventory::{Inventory, Object, Plan, Stretch, Target};
 use holdfast_archive::log_object::LogObject;
 use holdfast_archive::name::{Content, Timeline};
 use holdfast_archive::time::Time;
-use holdfast_core::entry::HardState;
 use holdfast_core::id::{ClusterId, Index, MemberId, Position, Revision};
 use holdfast_core::limits::Limits;
 use holdfast_core::store::Cause;
@@ -217,9 +216,7 @@ impl Archived {
         let directory = DataDir::prepare(folder)?;
         let disk = Arc::new(directory.open(FileOptions { no_fsync: true })?);
         let identity = EngineIdentity { cluster: ClusterId(1), member: MemberId(1) };
-        let hard_state =
-            HardState { term: RESTORED_AT.term, vote: None, commit: RESTORED_AT.index };
-        let mut store = Volumes::begin_import(disk, identity, RESTORED_AT, hard_state)?;
+        let mut store = Volumes::begin_import(disk, identity, RESTORED_AT)?;
         let file = self.base(base, folder, progress)?;
         check(&file, Path::new(&base.name.to_string()))?;
         let new_state = NewState { at: RESTORED_AT, members: &[], removed: &[], bump: None };
@@ -364,7 +361,7 @@ impl RestoredState {
         (limits, progress): (&Limits, &mut Progress<'_>),
     ) -> Result<Position, Cause> {
         let replayed = self.replay(archived, plan, (until, true), (limits, progress));
-        replayed.map(|(last, ..)| last).map_err(|error| error.kind().because(error))
+        Ok(replayed?.0)
     }
 
     /// Like [`RestoredState::apply_log`], with the results of [`Logs::replay`].

@@ -20,11 +20,12 @@ use holdfast_core::store::{Cause, Fault, FaultKind, View};
 use holdfast_core::time::Instant;
 use holdfast_member::driver::recovery::{BootConfig, boot};
 use holdfast_member::identity::{self, Hex};
+use holdfast_member::restore::engine_options;
 use holdfast_storage::engine::{EngineIdentity, Findings};
 use holdfast_storage::wal::{LogInspection, RecoveryNote, WalOptions};
 
 use super::salvage::log::inspect_log;
-use super::stopped::{MemberFiles, engine_options};
+use super::stopped::MemberFiles;
 use crate::datadir::cause::advised;
 use crate::datadir::log::{check_id, check_mounted};
 use crate::datadir::{interrupted, refuse_disowned};

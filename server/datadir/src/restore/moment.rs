@@ -88,7 +88,7 @@ impl Importer<'_> {
             restored.replay(archived, plan, (until, is_strict), (&config.limits, progress));
         let (_, time, forked_after) = replayed.map_err(|error| match error {
             ReplayError::Other(why) => why,
-            absent => archived.refusal(unfit(absent)),
+            ReplayError::Absent(why) => archived.refusal(why),
         })?;
         if let Some(revision) = forked_after.map(|revision| revision.0) {
             eprintln!(

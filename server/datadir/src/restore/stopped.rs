@@ -31,10 +31,9 @@ use holdfast_core::store::{Cause, Fault, FaultKind, Store, SystemError, View};
 use holdfast_member::backup::making::Making;
 use holdfast_member::driver::recovery::complete_copied_log;
 use holdfast_member::identity;
+use holdfast_member::restore::engine_options;
 use holdfast_storage::disk::{Disk, shows_damage};
-use holdfast_storage::engine::{
-    CopiedStates, Engine, EngineIdentity, EngineOptions, Inspection, ValueCache,
-};
+use holdfast_storage::engine::{CopiedStates, Engine, EngineIdentity, Inspection};
 use holdfast_storage::snapshot::Snapshot;
 use holdfast_storage::wal::{
     LogInspection, RecoveredLog, RecoveryNote, Salvage, Wal, WalIdentity, WalOptions,
@@ -47,9 +46,6 @@ use crate::datadir::{interrupted, link};
 use overlay::Overlay;
 
 mod overlay;
-
-/// The cache can be small, because the commands read the values in order.
-const CACHE_BYTES: usize = 8 << 20;
 
 pub(super) struct Stopped {
     /// The state after the last entry of the log.
@@ -344,10 +340,6 @@ fn choose_complete_state(disk: &Arc<dyn Disk>, identity: EngineIdentity) -> Resu
     let Some(mut states) = states.filter(|states| states.lacking.is_some()) else { return Ok(()) };
     states.choose_complete_state(&engine_options());
     states.save_choice()
-}
-
-pub(super) fn engine_options() -> EngineOptions {
-    EngineOptions { cache: Arc::new(ValueCache::new(CACHE_BYTES)), ..EngineOptions::default() }
 }
 
 pub(super) fn log_identity(EngineIdentity { cluster, member }: EngineIdentity) -> WalIdentity {

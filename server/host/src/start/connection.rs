@@ -98,13 +98,8 @@ impl<R: Runtime> PeerNetwork<'_, R> {
     }
 
     pub(super) async fn listen(&self, url: &MemberUrl) -> Result<PeerListener<R>, Fault> {
-        let refused = |error| {
-            Fault::system(
-                "cannot listen",
-                format!("{} of --listen-peer-urls", url.address()),
-                error,
-            )
-        };
+        let place = format!("{} of --listen-peer-urls", url.address());
+        let refused = |error| Fault::system("cannot listen", place, error);
         let listener = self.runtime.listen(url.address()).await.map_err(refused)?;
         Ok(PeerListener { listener, has_tls: url.is_secure() })
     }

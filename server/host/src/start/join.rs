@@ -72,9 +72,8 @@ pub(super) async fn join_on(
     config: &Config,
     network: &PeerNetwork<'_, impl Runtime>,
 ) -> Result<MemberIdentity, Cause> {
-    let others = config.initial_cluster.iter().filter(|member| member.name != config.name);
     let (mut roster, mut reasons) = (None, String::new());
-    for url in others.flat_map(|member| &member.peer_urls) {
+    for url in urls_of_others(config) {
         match try_to_ask(url, network, PATIENCE).await {
             Ok(list) => roster = Some(list).filter(|list| !list.members.is_empty()),
             Err(why) => reasons += &format!("; {}: {why}", url.as_str()),
@@ -110,8 +109,7 @@ pub(super) async fn begin_on(
     let advertised = &config.initial_advertise_peer;
     check_founder(config, network.runtime).await?;
     let (member, cluster) = ids::of(config);
-    let others = config.initial_cluster.iter().filter(|member| member.name != config.name);
-    for url in others.flat_map(|other| &other.peer_urls) {
+    for url in urls_of_others(config) {
         let Some(roster) = ask(url, network, OPTIONAL_PATIENCE).await else { continue };
         let is_ours = roster.cluster == cluster;
         match roster.members.iter().find(|known| known.id == member) {
@@ -144,12 +142,16 @@ pub(super) async fn begin_on(
 /// member's client URLs.
 pub(super) async fn is_founded(config: &Config, network: &PeerNetwork<'_, impl Runtime>) -> bool {
     let (_, cluster) = ids::of(config);
-    let others = config.initial_cluster.iter().filter(|member| member.name != config.name);
-    let urls = others.flat_map(|other| &other.peer_urls);
+    let urls = urls_of_others(config);
     let rosters = join_all(urls.map(|url| ask(url, network, OPTIONAL_PATIENCE))).await;
     rosters.iter().flatten().any(|roster| {
         roster.cluster == cluster && roster.members.iter().any(|one| !one.client_urls.is_empty())
     })
+}
+
+fn urls_of_others(config: &Config) -> impl Iterator<Item = &MemberUrl> {
+    let others = config.initial_cluster.iter().filter(|member| member.name != config.name);
+    others.flat_map(|other| &other.peer_urls)
 }
 
 /// Checks that `--initial-cluster` has the advertised peer URLs for this member.
@@ -199,7 +201,7 @@ fn bootstrapped(member: MemberId, finding: Finding) -> Cause {
 }
 
 /// The flags disagree with each other, or with the cluster.
-pub(super) fn wrong(text: impl std::fmt::Display) -> Cause {
+pub(crate) fn wrong(text: impl std::fmt::Display) -> Cause {
     FaultKind::Setting.because(text)
 }
 

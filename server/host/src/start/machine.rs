@@ -33,14 +33,13 @@ use holdfast_storage::wal::WalOptions;
 use holdfast_telemetry::metrics::{MemorySources, Metrics};
 use holdfast_telemetry::traces::exporter::Exporter;
 use holdfast_tls::MemberTls;
+use tokio::sync::oneshot;
 use tokio::task::LocalSet;
 use tracing::{info, warn};
 
 use super::budget::Budget;
 use super::control::{Control, Failure};
-use super::observer::MemberObserver;
-use super::supervisor::{self, ProcessConfig};
-use super::{Hosting, LOOK_PERIOD, addresses};
+use super::{Hosting, LOOK_PERIOD, supervisor};
 use crate::features::archive;
 
 /// How long an embedded member waits for the lock of its directory. A child process that another
@@ -161,18 +160,9 @@ impl Machine for RealMachine {
         control: &Control,
         work: impl AsyncFnOnce(TokioRuntime) -> T + Send + 'static,
     ) -> Result<Option<T>, Fault> {
-        let runtime = TokioRuntime::new().reusing_ports(config.reuse_port);
-        let runtime = runtime.dialling_from(config.local_address());
-        let (thread, answered) =
-            supervisor::on_start_thread(move || supervisor::on_own_event_loop(work(runtime)))?;
-        let done = tokio::select! {
-            biased;
-            () = control.stopping(), if self.0.owns_process => return Ok(None),
-            answer = answered => answer.expect("the thread answers unless it has panicked"),
-        };
-        // The join is short, because the thread ends right after its answer.
-        drop(thread.join());
-        done.map(Some)
+        let runtime = supervisor::runtime_for(config);
+        let work = move || supervisor::on_own_event_loop(work(runtime));
+        self.on_start_thread(control, work).await?.transpose()
     }
 
     async fn await_rest(self, config: &Config, control: &Arc<Control>) -> Result<(), Fault> {
@@ -229,6 +219,28 @@ impl Machine for RealMachine {
 }
 
 impl RealMachine {
+    /// Does `work` on the thread `start`. `None` if the process is told to stop meanwhile.
+    pub(super) async fn on_start_thread<T: Send + 'static>(
+        self,
+        control: &Control,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<Option<T>, Fault> {
+        let (answer, answered) = oneshot::channel();
+        let thread = std::thread::Builder::new().name("start".into());
+        // Sending fails if nobody waits any more.
+        let thread = thread.spawn(move || drop(answer.send(work())));
+        let thread =
+            thread.map_err(|error| Fault::system("cannot start a thread", "the process", error))?;
+        let done = tokio::select! {
+            biased;
+            () = control.stopping(), if self.0.owns_process => return Ok(None),
+            answer = answered => answer.expect("the thread answers unless it has panicked"),
+        };
+        // The join is short, because the thread ends right after its answer.
+        drop(thread.join());
+        Ok(Some(done))
+    }
+
     async fn run_member(
         self,
         config: &Config,
@@ -269,30 +281,16 @@ impl RealMachine {
             "v2-deprecation" = "write-only",
             "starting a holdfast member",
         );
-        let metrics = Metrics::new(member.boot.member).with_tls(member.tls.tallies());
-        metrics.count_repairs(control.has_repaired_log.load(Ordering::Relaxed).into());
         let (cache, answers) = (member.boot.engine.cache.clone(), member.answers.clone());
         let connections = member.ceiling.clone();
         let memory = MemorySources { budget_bytes: budget.0, cache, answers, connections };
-        let metrics =
-            Rc::new(metrics.with_config(config).with_memory(memory).with_disk(disk.clone()));
-        let log = Rc::new(MemberObserver::new(&member, metrics.clone(), control.clone()));
+        let metrics = Rc::new(Metrics::of(config, &member, memory, disk.clone()));
+        metrics.count_repairs(control.has_repaired_log.load(Ordering::Relaxed).into());
         let profiles = config.http.profiles && hosting.owns_process;
-        let process = ProcessConfig {
-            member,
-            disk_driver: config.disk_driver,
-            reuse_port: config.reuse_port,
-            listen_metrics: addresses(&config.listen_metrics),
-            http: HttpFlags { profiles, access: config.access(), ..config.http.clone() },
-            metrics,
-            archive: config.archive.clone(),
-        };
-
+        let http = HttpFlags { profiles, access: config.access(), ..config.http.clone() };
         let ended =
-            supervisor::run_until_stopped(disk.clone(), process, Some(config), log, control).await;
-        if let Some(exporter) = exporter {
-            exporter.finish();
-        }
+            supervisor::run_until_stopped(config, http, member, disk, metrics, control).await;
+        drop(exporter);
         ended
     }
 }

@@ -22,7 +22,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use holdfast_core::api::membership::PeerUrl;
 use holdfast_core::api::response::Member;
-use holdfast_core::fencing::newcomer::{Newcomer, Next, Survey};
+use holdfast_core::fencing::newcomer::{Listing, Newcomer, Next, Survey};
 use holdfast_core::id::{ClusterId, MemberId};
 use holdfast_core::store::Fault;
 use holdfast_core::time::Instant;
@@ -138,13 +138,8 @@ impl<R: Runtime> Search<'_, R> {
                         || survey.dialled.contains(&(listing.cluster, member)) =>
                 {
                     info!(member_id = %Hex(member.0), "the cluster has an unused id for this member");
-                    let (genesis, members) = (listing.genesis.clone(), listing.members.clone());
-                    return Some(MemberIdentity {
-                        member,
-                        cluster: listing.cluster,
-                        genesis,
-                        members,
-                    });
+                    let Listing { cluster, genesis, members, .. } = listing.clone();
+                    return Some(MemberIdentity { member, cluster, genesis, members });
                 }
                 Next::Join(..) => "the peers do not reach this process at its peer URLs yet",
                 _ if is_unwanted && config.initial_cluster_state == ClusterState::Existing => {

@@ -22,7 +22,6 @@ use tracing::{error, info};
 
 use super::control::{Control, Failure};
 use super::machine::{Directory, RealDirectory, RealMachine};
-use super::supervisor;
 use crate::features::archive::refill_log;
 
 /// The longest wait until the refused start has released the directory.
@@ -40,19 +39,13 @@ pub(super) async fn run_with_help(
         && let Some(flags) = config.archive.clone().filter(|_| Wal::refuses_content(fault))
     {
         let own = config.clone();
-        let (thread, answered) = supervisor::on_start_thread(move || {
+        let refill = move || {
             let directory = RealDirectory::open(&own, RELEASE).map_err(|_| {
                 FaultKind::Other.because("the data directory cannot be opened again")
             })?;
             refill_log(directory.disk(), &flags)
-        })?;
-        let refilled = tokio::select! {
-            biased;
-            () = control.stopping(), if machine.0.owns_process => return Ok(()),
-            answer = answered => answer.expect("the thread answers unless it has panicked"),
         };
-        // The join is short, because the thread ends right after its answer.
-        drop(thread.join());
+        let Some(refilled) = machine.on_start_thread(control, refill).await? else { return Ok(()) };
         match refilled {
             Ok((timeline, count)) => {
                 let (place, cause) = (&fault.place, fault.bare_cause());

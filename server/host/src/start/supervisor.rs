@@ -1,9 +1,9 @@
 //! Runs a member with the real disk and the real network. Also has the event loop and the signals of
 //! a process.
 
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 use holdfast_core::id::ClusterId;
@@ -18,37 +18,27 @@ use holdfast_member::archive::ArchiveConfig;
 use holdfast_member::config::MemberConfig;
 use holdfast_member::edge::HelperThreads;
 use holdfast_member::member::{Disks, on_tokio};
-use holdfast_member::telemetry::observer::Observer;
+use holdfast_member::telemetry::observer::Observer as _;
 use holdfast_net::runtime::address::{address_of, is_secure};
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
 use holdfast_settings::config::{ArchiveFlags, Config, HttpFlags};
-use holdfast_settings::disk_backend::DiskBackend;
 use holdfast_storage::disk::{FileDisk, OpenFolder};
 use holdfast_takeover::Takeover;
 use holdfast_telemetry::metrics::{Metrics, Sources};
 use holdfast_telemetry::monitor::Monitor;
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::{Notify, Semaphore, oneshot};
+use tokio::sync::{Notify, Semaphore};
 use tokio::task::LocalSet;
 use tracing::info;
 
+use super::addresses;
 use super::control::{Control, Failure};
 use super::descriptors::Shares;
-use super::serving::{FurtherEdges, serve_until_stopped};
+use super::observer::MemberObserver;
+use super::serving::serve_until_stopped;
 use crate::edge_threads::EdgeThreads;
 use crate::features::archive;
-
-pub struct ProcessConfig {
-    pub member: MemberConfig,
-    pub disk_driver: DiskBackend,
-    pub reuse_port: bool,
-    /// `--listen-metrics-urls`, as `host:port`, with `https://` before it for TLS.
-    pub listen_metrics: Vec<String>,
-    pub http: HttpFlags,
-    pub metrics: Rc<Metrics>,
-    pub archive: Option<ArchiveFlags>,
-}
 
 /// Runs `task` on an event loop. The task gets every signal that this process receives from now on.
 ///
@@ -73,51 +63,35 @@ pub(super) fn on_own_event_loop<T>(work: impl Future<Output = T>) -> Result<T, F
     Ok(done)
 }
 
-pub(super) fn on_start_thread<T: Send + 'static>(
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Result<(JoinHandle<()>, oneshot::Receiver<T>), Fault> {
-    let (answer, answered) = oneshot::channel();
-    let thread = std::thread::Builder::new().name("start".into());
-    // Sending fails if nobody waits any more.
-    let thread = thread.spawn(move || drop(answer.send(work())));
-    Ok((
-        thread.map_err(|error| Fault::system("cannot start a thread", "the process", error))?,
-        answered,
-    ))
-}
-
-/// Runs a member on `disk` until an order or a fault ends it. `flags` supplies the source address
-/// for dialling peers, and the certificates for the client URLs of etcd members.
+/// Runs a member on `disk` until an order or a fault ends it.
 pub(super) async fn run_until_stopped(
-    disk: Arc<FileDisk>,
-    config: ProcessConfig,
-    flags: Option<&Config>,
-    observer: Rc<dyn Observer>,
+    config: &Config,
+    http: HttpFlags,
+    member: MemberConfig,
+    disk: &Arc<FileDisk>,
+    metrics: Rc<Metrics>,
     control: &Arc<Control>,
 ) -> Result<(), Failure> {
-    let (metrics, shares) = (config.metrics, Shares::current());
+    let observer = Rc::new(MemberObserver::new(&member, metrics.clone(), control.clone()));
+    let shares = Shares::current();
     disk.keep_open(shares.files);
-    let data_dir = open_data_dir(&disk, flags)?;
+    let data_dir = open_data_dir(&config.data_dir)?;
     let wake = Arc::new(Notify::new());
     let queue = config.disk_driver.start(disk.clone(), &wake)?;
     for note in disk.notes() {
         observer.warn(&note);
     }
     let bell = wake.clone();
-    let helpers = HelperThreads::start(move || bell.notify_one()).map_err(|error| {
-        Fault::system("cannot start the threads beside the driver", "the process", error)
-    })?;
-    let cluster = config.member.boot.cluster;
+    let helpers = HelperThreads::start(move || bell.notify_one());
+    let cluster = member.boot.cluster;
     let archive = config.archive.clone().map(|flags| open_archive(flags, cluster, wake.clone()));
     let disks = Disks { disk: disk.clone(), queue, wake, archive: archive.transpose()? };
-    let runtime = TokioRuntime::new()
-        .reusing_ports(config.reuse_port)
-        .dialling_from(flags.and_then(Config::local_address));
-    let tls = config.member.tls.clients.clone();
-    let member = on_tokio::start(runtime, disks, helpers.into(), config.member, observer).await?;
+    let runtime = runtime_for(config);
+    let tls = member.tls.clients.clone();
+    let member = on_tokio::start(runtime, disks, helpers.into(), member, observer).await?;
     member.peers.limit_strangers(shares.strangers);
     #[cfg(feature = "archive")]
-    if let Some(flags) = config.archive {
+    if let Some(flags) = config.archive.clone() {
         ArchivedValues::new(&member, disk.clone(), data_dir.clone(), flags).start();
     }
     let threads = Rc::new(EdgeThreads::on_demand(&member));
@@ -125,35 +99,32 @@ pub(super) async fn run_until_stopped(
     let peers = Rc::downgrade(&member.peers);
     let archive = member.archive.clone();
     metrics.read_from(Sources { calls: calls.cloned().collect(), peers, archive });
-    let takeover = Takeover::start(&member, data_dir, flags.map(|flags| flags.tls.clone()));
+    let takeover = Takeover::start(&member, data_dir, config.tls.clone());
     let services = member.sessions.clone();
     let samples =
         Monitor { services, threads: threads.clone(), metrics: metrics.clone(), runtime }.start();
-    let overview = Rc::new(Overview::new(&member, metrics.clone(), takeover.clone(), &disk));
-    let times = flags
-        .and_then(|flags| flags.archive.clone())
+    let overview = Rc::new(Overview::new(&member, metrics.clone(), takeover.clone(), disk));
+    let times = config
+        .archive
+        .clone()
         .map(|flags| ArchiveTimes::new(move || archive::catalog(&flags.url, cluster)));
-    let console = flags.map(|flags| Console::new(&member, flags, overview.clone(), samples, times));
-    let probe = MemberProbe::new(member.sessions.clone(), threads.clone(), metrics);
-    let probe = Rc::new(probe.with_readiness(member.readiness()).with_console(console.clone()));
-
+    let console = Console::new(&member, config, overview.clone(), samples, times);
+    let probe = Rc::new(MemberProbe::new(&member, threads.clone(), metrics, console.clone()));
     let pages = PeerPort { probe: probe.clone(), cluster, takeover, overview };
     member.peers.set_http(Box::new(pages));
     // Metrics are served from the start, so that a member without a quorum can be observed, too.
-    let scraped = MemberHttpHandler::for_metrics(probe.clone(), &config.http);
-    let scraped = Rc::new(scraped.behind(tls.as_deref()));
+    let scraped = MemberHttpHandler::for_metrics(probe.clone(), &http, tls.as_deref());
     let scrapers = member.limit("metrics", Arc::new(Semaphore::new(shares.scrapers)));
-    for place in &config.listen_metrics {
+    for place in &addresses(&config.listen_metrics) {
         let listener = bind(runtime, address_of(place), "--listen-metrics-urls").await?;
         let tls = tls.clone().filter(|_| is_secure(place));
         accept_within(runtime, (listener, tls), scraped.clone(), scrapers.clone());
     }
-    let mut web = ClientHttp::open(&member, probe, config.http).await?;
-    web.accept();
+    let web = ClientHttp::open(&member, probe, http).await?;
     let handler = web.beside_grpc();
     let on_ready = || {
-        web.start();
-        console.inspect(|console| console.log_addresses());
+        web.log_addresses();
+        console.log_addresses();
     };
     let serving = on_tokio::serve_clients(&member, handler, threads.clone());
     serve_until_stopped(&member, serving, &*threads, control, on_ready).await
@@ -169,26 +140,15 @@ fn open_archive(
     opened.map_err(|cause| Fault::of(FaultKind::Setting, "cannot open the archive", url, cause))
 }
 
-/// Opens the folder for the member's temporary files: `--data-dir`, or without flags the disk's directory.
-fn open_data_dir(disk: &FileDisk, flags: Option<&Config>) -> Result<Arc<OpenFolder>, Fault> {
-    let path = flags.map_or(disk.directory().path(), |flags| &flags.data_dir);
+pub(super) fn runtime_for(config: &Config) -> TokioRuntime {
+    TokioRuntime::new().reusing_ports(config.reuse_port).dialling_from(config.local_address())
+}
+
+/// Opens `--data-dir`, the folder for the member's temporary files.
+fn open_data_dir(path: &Path) -> Result<Arc<OpenFolder>, Fault> {
     let refused =
         |error| Fault::disk("cannot open the data directory", path.display().to_string(), error);
     OpenFolder::open(path).map(Arc::new).map_err(refused)
-}
-
-impl FurtherEdges for EdgeThreads {
-    fn stop(&self) {
-        EdgeThreads::stop(self);
-    }
-
-    fn connections(&self) -> usize {
-        EdgeThreads::connections(self)
-    }
-
-    async fn failed(&self) -> Fault {
-        EdgeThreads::failed(self).await
-    }
 }
 
 /// The signals that ask this process to stop. A signal is kept if nobody waits for it.

@@ -9,30 +9,28 @@
 
 use std::path::Path;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use holdfast_core::store::{Fault, FaultKind};
 use holdfast_member::member::Member;
-use holdfast_member::reception::{ConnectionLimit, HttpHandler};
+use holdfast_member::reception::HttpHandler;
 use holdfast_net::grpc::http_requests::HttpRequest;
 use holdfast_net::grpc::{GrpcOptions, Sleep};
 use holdfast_net::runtime::RuntimeTimer;
 use holdfast_net::runtime::address::{address_of, is_secure};
-use holdfast_net::runtime::socket::{Listener, Socket, file_of};
+use holdfast_net::runtime::socket::{Socket, file_of};
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
 use holdfast_net::tls::MaybeTls;
 use holdfast_settings::config::{HttpFlags, MemberUrl};
-use holdfast_tls::Credentials;
 use tokio::io::AsyncReadExt;
 use tokio::time::timeout;
 use tracing::info;
 
-use crate::http::Relaying;
 use crate::http::console::RELAYED;
 use crate::http::json_gateway::{Gateway, MemberServices, MemoryBudget};
-use crate::http::member_pages::{MemberHttpHandler, MemberProbe, accept_within, bind};
+use crate::http::member_pages::{MemberHttpHandler, MemberProbe, accept_within, bind, sleep};
+use crate::http::{HttpOptions, Relaying, Surface};
 
 /// The most JSON bytes per message byte. Base64 adds a third, and field names and spaces add more.
 const JSON_PER_MESSAGE: usize = 2;
@@ -46,14 +44,10 @@ const PATIENCE: Duration = Duration::from_secs(10);
 pub struct ClientHttp {
     handler: Rc<MemberHttpHandler>,
     urls: Vec<MemberUrl>,
-    /// The listeners that accept no connections yet. The credentials are `None` for URLs with `http`.
-    listeners: Vec<(Listener, Option<Arc<Credentials>>)>,
-    runtime: TokioRuntime,
-    limit: ConnectionLimit,
 }
 
 impl ClientHttp {
-    /// Opens the listeners. They accept no connections yet.
+    /// Opens the listeners, and accepts connections before the member is ready.
     ///
     /// # Errors
     /// The process cannot listen on an address, or there is no certificate for a URL with `https`.
@@ -62,36 +56,29 @@ impl ClientHttp {
         probe: Rc<MemberProbe>,
         flags: HttpFlags,
     ) -> Result<ClientHttp, Fault> {
-        let runtime = member.runtime;
+        let (runtime, tls) = (member.runtime, &member.config.tls.clients);
         let gateway = flags.gateway.then(|| Rc::new(gateway(member)));
         let mut listeners = Vec::new();
         for url in &flags.listen {
-            let credentials = member.config.tls.clients.clone().filter(|_| url.is_secure());
+            let credentials = tls.clone().filter(|_| url.is_secure());
             if url.is_secure() && credentials.is_none() {
                 let cause = "this URL needs a certificate: set --cert-file and --key-file";
-                return Err(Fault::of(
-                    FaultKind::Setting,
-                    "cannot serve HTTPS",
-                    url.as_str(),
-                    cause,
-                ));
+                return Err(FaultKind::Setting
+                    .because(cause)
+                    .at("cannot serve HTTPS", url.as_str()));
             }
             let listener = bind(runtime, url.address(), "--listen-client-http-urls").await?;
             listeners.push((listener, credentials));
         }
-        let tls = member.config.tls.clients.as_deref();
-        let names_users = tls.is_some_and(|tls| tls.options().cert_auth);
-        let handler = Rc::new(
-            MemberHttpHandler::for_clients(probe, (&flags, gateway), names_users).behind(tls),
-        );
-        let urls = flags.listen;
-        Ok(ClientHttp {
-            urls,
-            handler,
-            listeners,
-            runtime,
-            limit: member.limit("http", member.places.clone()),
-        })
+        let HttpFlags { access, profiles, listen: urls, .. } = flags;
+        let options =
+            HttpOptions { access, gateway, profiles, ..HttpOptions::new(Surface::Client, sleep) };
+        let handler = MemberHttpHandler::new(probe, options, tls.as_deref());
+        let limit = member.limit("http", member.places.clone());
+        for listener in listeners {
+            accept_within(runtime, listener, handler.clone(), limit.clone());
+        }
+        Ok(ClientHttp { handler, urls })
     }
 
     /// Serves the connections to `--listen-client-urls` that are not gRPC.
@@ -104,22 +91,12 @@ impl ClientHttp {
         }
     }
 
-    /// Begins to accept connections, before the member is ready.
-    pub fn accept(&mut self) {
-        for listener in self.listeners.drain(..) {
-            accept_within(self.runtime, listener, self.handler.clone(), self.limit.clone());
-        }
-    }
-
-    /// Accepts connections, and logs that the member serves them.
-    pub fn start(mut self) {
-        self.accept();
+    pub fn log_addresses(&self) {
         self.urls.iter().for_each(|url| log_serving("http", url.as_str()));
     }
 }
 
 pub(super) fn gateway(member: &Member<TokioRuntime>) -> Gateway {
-    let sleep = |duration| -> Sleep { Box::pin(tokio::time::sleep(duration)) };
     let mut options = GrpcOptions::new(Rc::new(RuntimeTimer(member.runtime)));
     *options = member.config.connections.clone();
     // No keepalive: the gRPC client is in this process, and may stop reading for a while if its

@@ -40,7 +40,7 @@ use tokio::time::timeout;
 use tonic::Status;
 use tracing::info;
 
-use super::json_gateway::{Gateway, http_status};
+use super::json_gateway::{Gateway, Held, http_status};
 use super::{Body, HangUp, Reply, RequestBody, client_ports, path, typed};
 pub use archive::ArchiveTimes;
 use freshness::Freshness;
@@ -324,7 +324,7 @@ impl Console {
         let turn = turn(&self.worker).await?;
         let (json, _turn) = aside(move || (work().to_string(), turn)).await;
         let _room = self.gateway.room.take(json.len()).await?;
-        Ok(reply(Bytes::from_owner(Budgeted { json, _room })))
+        Ok(reply(Bytes::from_owner(Held { json: json.into(), _room })))
     }
 }
 
@@ -334,18 +334,6 @@ async fn turn(permits: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Status> 
         .ok()
         .and_then(Result::ok)
         .ok_or_else(|| Status::resource_exhausted("the console is busy: try again"))
-}
-
-/// An answer that keeps its share of the memory until it is sent.
-struct Budgeted {
-    json: String,
-    _room: Option<OwnedSemaphorePermit>,
-}
-
-impl AsRef<[u8]> for Budgeted {
-    fn as_ref(&self) -> &[u8] {
-        self.json.as_bytes()
-    }
 }
 
 /// One page of the list of leases. Only the leader knows their remaining times, so these may be missing.

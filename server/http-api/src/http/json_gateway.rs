@@ -44,7 +44,7 @@ use call::Call;
 pub(crate) use call::MemberServices;
 pub(super) use call::{Answers, Open};
 use convert::{error_json, read};
-pub(crate) use memory_budget::MemoryBudget;
+pub(crate) use memory_budget::{Held, MemoryBudget};
 use objects::{Object, Objects, Patience, Source};
 pub(crate) use streaming_call::StreamingCall;
 

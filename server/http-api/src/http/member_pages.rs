@@ -33,10 +33,7 @@ use holdfast_tls::accept::{Speaks, accept as handshake, common_name};
 use tracing::warn;
 
 use crate::http::console::Console;
-use crate::http::json_gateway::Gateway;
-use crate::http::{
-    self, AcceptedConnection, HttpOptions, Probe, Relaying, Surface, Transport, Versions, Visitor,
-};
+use crate::http::{self, HttpOptions, Probe, Relaying, Surface, Transport, Versions, Visitor};
 
 /// Gives health checks and metrics their access to a member.
 pub struct MemberProbe {
@@ -46,7 +43,7 @@ pub struct MemberProbe {
     /// When to search for the largest prefixes again.
     parts_due: Cell<Option<Instant>>,
     ready: Readiness,
-    console: Option<Rc<Console>>,
+    console: Rc<Console>,
 }
 
 /// The period of the search for the largest prefixes. Each search takes some milliseconds on
@@ -54,23 +51,15 @@ pub struct MemberProbe {
 const PARTS_PERIOD: Duration = Duration::from_secs(30);
 
 impl MemberProbe {
-    /// A probe of the member behind `services`. `threads` serve some of its clients.
+    /// `threads` serve some of the member's clients.
     pub fn new(
-        services: Rc<RefCell<EdgeServices>>,
-        threads: Rc<impl EdgeReports + 'static>,
+        member: &holdfast_member::member::Member<TokioRuntime>,
+        threads: Rc<dyn EdgeReports>,
         metrics: Rc<Metrics>,
+        console: Rc<Console>,
     ) -> MemberProbe {
-        let ready = Readiness::at_once();
-        MemberProbe { services, threads, metrics, parts_due: Cell::default(), ready, console: None }
-    }
-
-    /// The same probe for a member that serves calls only when `ready` says so.
-    pub fn with_readiness(self, ready: Readiness) -> MemberProbe {
-        MemberProbe { ready, ..self }
-    }
-
-    pub fn with_console(self, console: Option<Rc<Console>>) -> MemberProbe {
-        MemberProbe { console, ..self }
+        let (services, ready) = (member.sessions.clone(), member.readiness());
+        MemberProbe { services, threads, metrics, parts_due: Cell::default(), ready, console }
     }
 
     /// The members in this member's state, in the order of their ids.
@@ -114,14 +103,11 @@ impl MemberProbe {
 
 impl Probe for MemberProbe {
     async fn range(&self, serializable: bool) -> Result<(), String> {
-        if let Some(finding) =
-            self.services.borrow().view().status().fence.filter(|_| !serializable)
-        {
+        let status = self.services.borrow().view().status();
+        if let Some(finding) = status.fence.filter(|_| !serializable) {
             return Err(format!("this member is fenced: {}", finding.message()));
         }
-        if let Some(withdrawal) =
-            self.services.borrow().view().status().withdrawal.filter(|_| !serializable)
-        {
+        if let Some(withdrawal) = status.withdrawal.filter(|_| !serializable) {
             return Err(withdrawal.message());
         }
         if !serializable && !self.ready.is_ready() {
@@ -214,7 +200,7 @@ impl Probe for MemberProbe {
     }
 
     fn console(&self) -> Option<Rc<Console>> {
-        self.console.clone()
+        Some(self.console.clone())
     }
 
     fn checked(&self, check: Check, failure: Option<&str>) {
@@ -236,37 +222,29 @@ pub struct MemberHttpHandler {
 
 impl MemberHttpHandler {
     /// Serves connections to `--listen-metrics-urls`. `--cors` does not apply there.
-    pub fn for_metrics(probe: Rc<MemberProbe>, flags: &HttpFlags) -> MemberHttpHandler {
+    pub fn for_metrics(
+        probe: Rc<MemberProbe>,
+        flags: &HttpFlags,
+        tls: Option<&Credentials>,
+    ) -> Rc<MemberHttpHandler> {
         let access = Access { origins: Allowed::Unset, ..flags.access.clone() };
         let options = HttpOptions { access, ..HttpOptions::new(Surface::Metrics, sleep) };
-        MemberHttpHandler {
-            probe,
-            options: Rc::new(options),
-            names_users: false,
-            demands_certificate: false,
-        }
+        MemberHttpHandler::new(probe, options, tls)
     }
 
-    pub fn for_clients(
+    /// `tls` has the credentials of the listeners.
+    pub(super) fn new(
         probe: Rc<MemberProbe>,
-        (flags, gateway): (&HttpFlags, Option<Rc<Gateway>>),
-        names_users: bool,
-    ) -> MemberHttpHandler {
-        let options = HttpOptions::new(Surface::Client, sleep);
-        let (access, profiles) = (flags.access.clone(), flags.profiles);
-        let options = HttpOptions { access, gateway, profiles, ..options };
-        MemberHttpHandler {
+        options: HttpOptions,
+        tls: Option<&Credentials>,
+    ) -> Rc<MemberHttpHandler> {
+        let tls = tls.map(Credentials::options);
+        Rc::new(MemberHttpHandler {
             probe,
+            names_users: options.surface == Surface::Client && tls.is_some_and(|tls| tls.cert_auth),
+            demands_certificate: tls.is_some_and(|tls| tls.demands_certificate()),
             options: Rc::new(options),
-            names_users,
-            demands_certificate: names_users,
-        }
-    }
-
-    /// Adapts this HTTP handler to listeners whose TLS has these credentials.
-    pub fn behind(self, tls: Option<&Credentials>) -> MemberHttpHandler {
-        let demands_certificate = tls.is_some_and(|tls| tls.options().demands_certificate());
-        MemberHttpHandler { demands_certificate, ..self }
+        })
     }
 
     pub(super) fn serve_http1(
@@ -280,17 +258,9 @@ impl MemberHttpHandler {
             MaybeTls::Plain(socket) => (socket, None),
         };
         let certified_user = name.filter(|_| self.names_users).map(Arc::from);
-        let (is_secure, is_named) = (matches!(io, MaybeTls::Tls(_)), certified_user.is_some());
-        let accepted = AcceptedConnection { first_bytes: first, is_secure, is_named };
-        let transport = Transport::of(is_secure, self.demands_certificate);
+        let transport = Transport::of(matches!(io, MaybeTls::Tls(_)), self.demands_certificate);
         let visitor = Visitor { remote: socket.peer(), transport, certified_user, relaying };
-        Box::pin(http::serve_visitor(
-            io,
-            accepted,
-            visitor,
-            self.probe.clone(),
-            self.options.clone(),
-        ))
+        Box::pin(http::serve(io, first, visitor, self.probe.clone(), self.options.clone()))
     }
 }
 
@@ -301,16 +271,12 @@ impl HttpHandler<Socket> for MemberHttpHandler {
 
     fn answer(&self, request: HttpRequest) -> Sleep {
         let transport = Transport::of(true, self.demands_certificate);
-        Box::pin(http::serve_http2_request(
-            request,
-            transport,
-            self.probe.clone(),
-            self.options.clone(),
-        ))
+        let (probe, options) = (self.probe.clone(), self.options.clone());
+        Box::pin(http::serve_http2_request(request, transport, probe, options))
     }
 }
 
-fn sleep(duration: Duration) -> Sleep {
+pub(super) fn sleep(duration: Duration) -> Sleep {
     Box::pin(tokio::time::sleep(duration))
 }
 

@@ -100,21 +100,27 @@ fn run<T>(test: impl Future<Output = T>) -> T {
 }
 
 fn connect(fake: &Fake, first: &str, options: HttpOptions) -> DuplexStream {
-    let visitor = AcceptedConnection::from(Bytes::copy_from_slice(first.as_bytes()));
-    connect_as(visitor, fake, options)
+    connect_as(Visitor::default(), first, fake, options)
 }
 
-fn connect_as(visitor: AcceptedConnection, fake: &Fake, options: HttpOptions) -> DuplexStream {
+fn connect_as(visitor: Visitor, first: &str, fake: &Fake, options: HttpOptions) -> DuplexStream {
     let (client, server) = duplex(1 << 20);
-    tokio::task::spawn_local(serve(server, visitor, Rc::new(fake.clone()), Rc::new(options)));
+    let first = Bytes::copy_from_slice(first.as_bytes());
+    tokio::task::spawn_local(serve(
+        server,
+        first,
+        visitor,
+        Rc::new(fake.clone()),
+        Rc::new(options),
+    ));
     client
 }
 
 /// The response status for a GET of `path` with the host `db.local`.
-fn status_for(visitor: AcceptedConnection, fake: &Fake, options: HttpOptions, path: &str) -> u16 {
+fn status_for(visitor: Visitor, fake: &Fake, options: HttpOptions, path: &str) -> u16 {
     run(async {
         let request = format!("GET {path} HTTP/1.1\r\nhost: db.local\r\nconnection: close\r\n\r\n");
-        let mut client = connect_as(visitor, fake, options);
+        let mut client = connect_as(visitor, "", fake, options);
         client.write_all(request.as_bytes()).await.expect("the server reads");
         let mut answer = String::new();
         client.read_to_string(&mut answer).await.expect("the server closes");
@@ -129,7 +135,7 @@ fn the_host_whitelist_applies_only_to_connections_without_tls() {
     {
         let access = Access { hosts: Allowed::of([host]), ..Access::default() };
         let options = HttpOptions { access, ..options(Surface::Client) };
-        let visitor = AcceptedConnection { is_secure, ..AcceptedConnection::default() };
+        let visitor = Visitor { transport: Transport::of(is_secure, false), ..Visitor::default() };
         let got = status_for(visitor, &Fake::default(), options, "/version");
         assert_eq!(got, status, "{host}, TLS: {is_secure}");
     }
@@ -162,9 +168,10 @@ fn header<'a>(answer: &'a str, name: &str) -> Option<&'a str> {
 /// such a client, instead of treating it as a client without a user.
 #[test]
 fn the_gateway_refuses_a_client_whose_certificate_names_a_user() {
-    let status = |is_named, auth_enabled, path| {
-        let visitor =
-            AcceptedConnection { is_secure: true, is_named, ..AcceptedConnection::default() };
+    let status = |is_named: bool, auth_enabled, path| {
+        let (transport, certified_user) =
+            (Transport::of(true, is_named), is_named.then(|| "alice".into()));
+        let visitor = Visitor { transport, certified_user, ..Visitor::default() };
         let fake = Fake { auth_enabled, ..Fake::default() };
         let options = HttpOptions { gateway: Some(closed_gateway()), ..options(Surface::Client) };
         status_for(visitor, &fake, options, path)

@@ -170,38 +170,25 @@ impl Signer {
         {
             return None;
         }
-        let claims = claims(&serde_json::from_slice(&part(body)?).ok()?)?;
-        claims.holds(now).then_some(claims.said)
+        valid_claims(&serde_json::from_slice(&part(body)?).ok()?, now as f64)
     }
 }
 
-/// The content of a token, with the times that only matter for its verification.
-struct Read {
-    said: Claims,
-    not_before: f64,
-    expires: Option<f64>,
-}
-
-impl Read {
-    fn holds(&self, now: u64) -> bool {
-        self.expires.is_none_or(|end| (now as f64) < end) && now as f64 >= self.not_before
-    }
-}
-
-fn claims(body: &Value) -> Option<Read> {
+/// The claims in the body of a token, if they hold at `now`.
+fn valid_claims(body: &Value, now: f64) -> Option<Claims> {
     let time = |name: &str| match body.get(name) {
         None | Some(Value::Null) => Some(None),
         // In etcd, the time 0 means that none is set.
         Some(value) => value.as_f64().map(|time| Some(time).filter(|time| *time != 0.0)),
     };
-    let expires = time("exp")?;
-    let said = Claims {
+    let (not_before, expires) = (time("nbf")?.unwrap_or(0.0), time("exp")?);
+    let claims = Claims {
         user: Bytes::copy_from_slice(body.get("username")?.as_str()?.as_bytes()),
         // A negative revision counts as 0. `u64::MAX` is reserved for the cluster's own calls.
         revision: (body.get("revision")?.as_f64()? as u64).min(u64::MAX - 1),
         expires: expires.unwrap_or(0.0) as u64,
     };
-    Some(Read { said, not_before: time("nbf")?.unwrap_or(0.0), expires })
+    (now >= not_before && expires.is_none_or(|end| now < end)).then_some(claims)
 }
 
 #[cfg(test)]

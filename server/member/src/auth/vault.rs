@@ -115,10 +115,8 @@ pub struct ThreadVault {
 
 impl ThreadVault {
     /// The thread runs while it has work, and calls `wake` after each job.
-    ///
-    /// # Errors
-    /// None. If the thread cannot be started later, the edge's thread does the work.
-    pub fn start(wake: impl Fn() + Send + 'static) -> std::io::Result<ThreadVault> {
+    /// If the thread cannot be started later, the edge's thread does the work.
+    pub fn start(wake: impl Fn() + Send + 'static) -> ThreadVault {
         let (finished, done) = channel();
         let forgotten = Arc::<Mutex<BTreeSet<u64>>>::default();
         let unwanted = forgotten.clone();
@@ -134,7 +132,7 @@ impl ThreadVault {
             }
         };
         let thread = OnDemandThread::new("holdfast-vault", work);
-        Ok(ThreadVault { random: SystemRandom::new(), forgotten, done, thread })
+        ThreadVault { random: SystemRandom::new(), forgotten, done, thread }
     }
 }
 
@@ -288,8 +286,7 @@ mod tests {
     #[test]
     fn the_thread_answers_each_job_under_its_number() {
         let (rung, bell) = channel();
-        let mut vault =
-            ThreadVault::start(move || rung.send(()).expect("the test waits")).expect("a thread");
+        let mut vault = ThreadVault::start(move || rung.send(()).expect("the test waits"));
         for number in 0..3u64 {
             let (password, salt) = (Secret::from("x"), [number as u8; 16]);
             vault.submit(Instant(0), number, Work::Hash { password, cost: 4, salt });
@@ -310,8 +307,7 @@ mod tests {
     #[test]
     fn forgotten_work_is_skipped() {
         let (rung, bell) = channel();
-        let mut vault =
-            ThreadVault::start(move || rung.send(()).expect("the test waits")).expect("a thread");
+        let mut vault = ThreadVault::start(move || rung.send(()).expect("the test waits"));
         let work = |cost| Work::Hash { password: "x".into(), cost, salt: [1; 16] };
         vault.submit(Instant(0), 0, work(9));
         vault.submit(Instant(0), 1, work(31)); // this hash would take a day

@@ -3,7 +3,6 @@
 //! Worked example: `HelperThreads::start(|| bell.ring())` prepares the helper threads, which call
 //! the closure when a result is ready. The edge's thread turns them into [`Helpers`].
 
-use std::io;
 use std::sync::Arc;
 
 use holdfast_core::mvcc::Budget;
@@ -42,13 +41,11 @@ pub struct HelperThreads {
 impl HelperThreads {
     /// Prepares the helper threads of an edge. Each starts when it gets work, and calls `wake` to
     /// wake the edge.
-    ///
-    /// # Errors
-    /// None. If a thread cannot be started later, the edge's thread does the work.
-    pub fn start(wake: impl Fn() + Clone + Send + Sync + 'static) -> io::Result<HelperThreads> {
-        let vault = ThreadVault::start(wake.clone())?;
-        let readers = ThreadReaders::start(wake.clone())?;
-        Ok(HelperThreads { vault, readers, wake: Arc::new(wake) })
+    /// If a thread cannot be started later, the edge's thread does the work.
+    pub fn start(wake: impl Fn() + Clone + Send + Sync + 'static) -> HelperThreads {
+        let vault = ThreadVault::start(wake.clone());
+        let readers = ThreadReaders::start(wake.clone());
+        HelperThreads { vault, readers, wake: Arc::new(wake) }
     }
 }
 

@@ -184,10 +184,8 @@ type Give = Arc<dyn Fn(Box<Reading>) -> bool + Send + Sync>;
 
 impl ThreadReaders {
     /// The threads run while they have reads, and call `wake` after each read that returns.
-    ///
-    /// # Errors
-    /// None. If a thread cannot be started later, the edge's thread does the reads.
-    pub fn start(wake: impl Fn() + Send + Sync + 'static) -> std::io::Result<ThreadReaders> {
+    /// If a thread cannot be started later, the edge's thread does the reads.
+    pub fn start(wake: impl Fn() + Send + Sync + 'static) -> ThreadReaders {
         let (give, back) = channel();
         let give: Give = Arc::new(move |reading| give.send(reading).map(|()| wake()).is_ok());
         let (pace, give_bulk) = (Pace::default(), give.clone());
@@ -196,7 +194,7 @@ impl ThreadReaders {
         let reads = OnDemandThread::new("holdfast-reader", read);
         let read = move |reading, _: &_| read_and_rest(reading, &give_bulk, &rest);
         let bulk = OnDemandThread::new("holdfast-bulk", read);
-        Ok(ThreadReaders { reads, bulk, pace, back })
+        ThreadReaders { reads, bulk, pace, back }
     }
 }
 

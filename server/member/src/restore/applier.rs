@@ -3,7 +3,7 @@
 
 use holdfast_core::api::alarm::AlarmOp;
 use holdfast_core::api::request::{Identity, Op};
-use holdfast_core::api::response::AlarmKind;
+use holdfast_core::api::response::Alarm;
 use holdfast_core::entry::command::Command;
 use holdfast_core::id::{Incarnation, MemberId, Position, RequestId};
 use holdfast_core::limits::Limits;
@@ -11,6 +11,7 @@ use holdfast_core::machine::{self, Applied, Machine};
 use holdfast_core::store::{Cause, Store};
 use holdfast_etcdfile::State;
 
+use super::database::alarms_of;
 use super::fault_of;
 
 pub struct Applier<'a, S> {
@@ -44,13 +45,7 @@ impl<'a, S: Store> Applier<'a, S> {
 
     /// Raises the alarms stored in the database, because they decide which later requests are refused.
     pub fn raise_alarms(&mut self, state: &State) -> Result<(), Cause> {
-        for alarm in &state.alarms {
-            let kind = match alarm.kind {
-                1 => AlarmKind::NoSpace,
-                2 => AlarmKind::Corrupt,
-                _ => continue,
-            };
-            let member = MemberId(alarm.member);
+        for Alarm { member, kind } in alarms_of(state) {
             let raise = AlarmOp::Raise { member, kind, automatic: false };
             self.apply(Identity::SYSTEM, Op::Alarm(raise))?;
         }

@@ -10,6 +10,7 @@
 use bytes::Bytes;
 use holdfast_bolt::ReadAt;
 use holdfast_core::api::auth::{AuthState, Permission, PermissionType, Role, Secret, User};
+use holdfast_core::api::response::{Alarm, AlarmKind, Member};
 use holdfast_core::id::{LeaseId, MemberId, RevSub, Revision};
 use holdfast_core::machine::import::Import;
 use holdfast_core::mvcc::skipped::Skipped;
@@ -81,6 +82,23 @@ fn take_state(import: &mut Import, store: &mut dyn Store, state: &State) -> Resu
         import.role(store, name(&role.name)?, Role { permissions: permissions_of(role) });
     }
     fault_of(store)
+}
+
+pub fn members_of(state: &State) -> Vec<Member> {
+    let members = state.members.iter().cloned().map(|member| {
+        let holdfast_etcdfile::Member { id, name, peer_urls, client_urls, is_learner } = member;
+        Member { id: MemberId(id), name, peer_urls, client_urls, is_learner }
+    });
+    members.collect()
+}
+
+/// The alarms of a known kind.
+pub(crate) fn alarms_of(state: &State) -> impl Iterator<Item = Alarm> {
+    state.alarms.iter().filter_map(|alarm| {
+        let mut kinds = [AlarmKind::NoSpace, AlarmKind::Corrupt].into_iter();
+        let kind = kinds.find(|kind| *kind as i32 == alarm.kind)?;
+        Some(Alarm { member: MemberId(alarm.member), kind })
+    })
 }
 
 /// The permissions of a role, in etcd's order.

@@ -13,7 +13,6 @@
 //! revision 700. The other six are not applied.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use holdfast_archive::chain::Chain;
 use holdfast_archive::inventory::{Object, Plan};
@@ -58,8 +57,15 @@ impl Logs<'_> {
         }
         let mut applier = Applier::new(limits, at, store);
         applier.raise_alarms(state)?;
-        let chain = Some(Chain::new(base));
-        let mut replay = LogReplay { chain, is_strict, ..LogReplay::new(base.at, until) };
+        let mut replay = LogReplay {
+            until,
+            last: base.at,
+            time: base.time,
+            granted: BTreeMap::new(),
+            chain: Chain::new(base),
+            is_strict,
+            forked_after: None,
+        };
         let (mut done, total) = (0, plan.logs.iter().map(|log| log.bytes).sum());
         for log in &plan.logs {
             let is_reached = replay.apply(&read_log_object(log)?, &mut applier);
@@ -69,29 +75,32 @@ impl Logs<'_> {
             done += log.bytes;
             progress(done, total);
         }
-        let reached = applier.store().mark().revision;
-        if let Until::Revision(wanted) = until
-            && reached < wanted
-        {
-            return Err(ReplayError::EndsEarly { reached, wanted });
-        }
-        if let Until::Revision(wanted) = until
-            && Skipped::load(applier.store()).first_after(wanted).is_some()
-        {
-            return Err(ReplayError::Skipped { wanted });
+        if let Until::Revision(wanted) = until {
+            check_reached(wanted, applier.store()).map_err(ReplayError::Absent)?;
         }
         applier.clear_alarms()?;
         applier.end()?;
-        Ok((replay.last, replay.time.unwrap_or(base.time), replay.forked_after))
+        Ok((replay.last, replay.time, replay.forked_after))
     }
+}
+
+/// Checks that the replay has passed `wanted`. The names of the log objects do not always show that.
+fn check_reached(wanted: Revision, store: &impl Store) -> Result<(), Cause> {
+    let reached = store.mark().revision;
+    let why = if reached < wanted {
+        format!("the log ends with revision {}, before {}", reached.0, wanted.0)
+    } else if Skipped::load(store).first_after(wanted).is_some() {
+        format!("a forced start has skipped revision {}", wanted.0)
+    } else {
+        return Ok(());
+    };
+    Err(FaultKind::Setting.because(why))
 }
 
 #[derive(Debug)]
 pub enum ReplayError {
-    /// The log ends before the wanted revision. The names of the log objects do not always show that.
-    EndsEarly { reached: Revision, wanted: Revision },
-    /// The cluster has skipped the wanted revision after a forced start.
-    Skipped { wanted: Revision },
+    /// The archive lacks the wanted revision.
+    Absent(Cause),
     /// A log object is damaged, there is a gap, or the disk has failed.
     Other(Cause),
 }
@@ -102,24 +111,9 @@ impl From<Cause> for ReplayError {
     }
 }
 
-impl ReplayError {
-    /// A revision that the archive lacks counts as a wrong setting.
-    pub fn kind(&self) -> FaultKind {
-        if let ReplayError::Other(why) = self { why.kind } else { FaultKind::Setting }
-    }
-}
-
-impl fmt::Display for ReplayError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ReplayError::EndsEarly { reached, wanted } => {
-                write!(f, "the log ends with revision {}, before {}", reached.0, wanted.0)
-            }
-            ReplayError::Skipped { wanted } => {
-                write!(f, "a forced start has skipped revision {}", wanted.0)
-            }
-            ReplayError::Other(why) => why.fmt(f),
-        }
+impl From<ReplayError> for Cause {
+    fn from((ReplayError::Absent(why) | ReplayError::Other(why)): ReplayError) -> Cause {
+        why
     }
 }
 
@@ -130,20 +124,17 @@ pub enum Until {
     Entry(Index),
     /// Right after this revision.
     Revision(Revision),
-    /// Before the first entry whose archived time is later than this. If clocks may have jumped, find the
-    /// entry with [`Inventory::locate`](holdfast_archive::inventory::Inventory::locate) instead.
-    Time(Time),
 }
 
-pub struct LogReplay {
+struct LogReplay {
     until: Until,
     /// The last entry that is applied, or that the snapshot contains.
     last: Position,
-    /// The time of the entry `last`. `None` until an entry of the log is applied.
-    time: Option<Time>,
+    /// The time of the entry `last`.
+    time: Time,
     /// Leases that the log has granted, with the indexes of those entries in the old log.
     granted: BTreeMap<LeaseId, Index>,
-    chain: Option<Chain>,
+    chain: Chain,
     /// Whether an entry from a diverged history is an error.
     is_strict: bool,
     /// The revision before the first entry from a diverged history.
@@ -151,29 +142,11 @@ pub struct LogReplay {
 }
 
 impl LogReplay {
-    /// Begins after a snapshot that ends with the entry `last`.
-    pub fn new(last: Position, until: Until) -> LogReplay {
-        LogReplay {
-            until,
-            last,
-            time: None,
-            granted: BTreeMap::new(),
-            chain: None,
-            is_strict: true,
-            forked_after: None,
-        }
-    }
-
-    /// The last entry that was applied, at least in part.
-    pub fn last(&self) -> Position {
-        self.last
-    }
-
     /// Applies a log object. Returns whether the wanted moment is reached.
     ///
     /// # Errors
     /// The log object does not follow what was applied, or cannot be read, or the disk fails.
-    pub fn apply(
+    fn apply(
         &mut self,
         log_object: &LogObject,
         applier: &mut Applier<'_, impl Store>,
@@ -191,18 +164,13 @@ impl LogReplay {
                 if self.is_reached(dated, applier.store()) {
                     return Ok(true);
                 }
-                if before == joint
-                    && self
-                        .chain
-                        .as_mut()
-                        .is_some_and(|chain| !chain.joins(log_object, joint.index))
-                {
+                if before == joint && !self.chain.joins(log_object, joint.index) {
                     self.found_other_history(applier.store())?;
                 }
                 self.last = at;
                 // Prefer the time inside the entry. In archives of earlier releases, `dated.time`
                 // is the time at which the entry was applied.
-                self.time = Some(codec::time_of(&dated.entry.data).map_or(dated.time, Time));
+                self.time = codec::time_of(&dated.entry.data).map_or(dated.time, Time);
                 let applied = self.apply_entry(dated, applier);
                 if applied.map_err(|why| why.under(format!("entry {at} cannot be applied")))? {
                     return Ok(true);
@@ -224,7 +192,6 @@ impl LogReplay {
             Until::End => false,
             Until::Entry(last) => next.entry.at.index > last,
             Until::Revision(revision) => store.mark().revision >= revision,
-            Until::Time(time) => next.time > time,
         }
     }
 
@@ -239,14 +206,14 @@ impl LogReplay {
         if entry.kind != EntryKind::Normal || entry.data.is_empty() {
             return Ok(false);
         }
-        self.chain.iter_mut().for_each(|chain| chain.push(entry));
+        self.chain.push(entry);
         for command in codec::decode_entry(&entry.data).map_err(damaged)? {
             if let Until::Revision(revision) = self.until
                 && applier.store().mark().revision >= revision
             {
                 return Ok(true);
             }
-            if self.chain.as_mut().is_some_and(|chain| !chain.admits(&command)) {
+            if !self.chain.admits(&command) {
                 self.found_other_history(applier.store())?;
             }
             let Some(op) = self.translated(command.op, applier.store()) else { continue };

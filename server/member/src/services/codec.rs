@@ -7,15 +7,13 @@ use holdfast_core::api::query::{Answer, Query};
 use holdfast_core::id::Term;
 use holdfast_core::watch::WatchResponse;
 use holdfast_net::call::{GrpcStatus, Method};
-use holdfast_net::payload::{Part, Payload};
+use holdfast_net::payload::Payload;
 use holdfast_net::wire::{self, Origin, WireLimits};
-
-use super::multi_step::{MultiStepCall, Step};
 
 /// Holds the request limits, the ids for response headers, and the response buffer.
 pub(super) struct Codec {
-    origin: Origin,
-    limits: WireLimits,
+    pub origin: Origin,
+    pub limits: WireLimits,
     /// The buffer that small responses are cut from.
     chunk: BytesMut,
 }
@@ -33,22 +31,8 @@ impl Codec {
         wire::decode_query(method, message, &self.limits)
     }
 
-    /// Decodes the request of a multi-step call. Returns the call and its first step.
-    pub(crate) fn decode_multi_step(
-        &self,
-        method: Method,
-        message: &Bytes,
-    ) -> Result<(MultiStepCall, Step), GrpcStatus> {
-        MultiStepCall::begin(method, message, self.origin, &self.limits)
-    }
-
     pub(super) fn encode_answer(&mut self, answer: &Answer) -> Payload {
         wire::answer_payload(self.origin, answer, &mut self.chunk)
-    }
-
-    /// Encodes an answer whose key-value pairs are not all read yet.
-    pub(crate) fn encode_long_answer(&self, answer: &Answer) -> Vec<Part> {
-        wire::answer_parts(self.origin, answer)
     }
 
     pub(crate) fn encode_watch(&mut self, term: Term, response: &WatchResponse) -> Payload {

@@ -57,7 +57,7 @@ impl MultiStepCalls {
         context: &mut CallContext,
     ) {
         let Caller { call: stream, by } = caller;
-        match context.codec.decode_multi_step(method, message) {
+        match MultiStepCall::begin(method, message, context.codec.origin, &context.codec.limits) {
             Err(status) => context.end(stream, status),
             Ok((call, step)) => {
                 context.open(stream, method, CallState::Other);

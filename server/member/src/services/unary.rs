@@ -97,7 +97,7 @@ pub(super) fn answer(stream: StreamId, answered: Answered, context: &mut CallCon
     let Some(call) = context.calls.close(stream) else { return };
     match answered {
         Ok(answer) if let Some(view) = source => {
-            let parts = context.codec.encode_long_answer(&answer);
+            let parts = wire::answer_parts(context.codec.origin, &answer);
             let read = parts.iter().filter(|part| matches!(part, Part::Bytes(_)));
             if is_dropped(stream, read.map(Part::bytes).sum(), context) {
                 return refuse(stream, &call, lack_of_memory(&call), context);

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_core::api::auth::Role;
-use holdfast_core::api::response::{Alarm, AlarmKind, Member};
+use holdfast_core::api::response::Member;
 use holdfast_core::id::{MemberId, Position, Term};
 use holdfast_core::machine::takeover::MixedParts;
 use holdfast_core::message::{SnapshotMeta, Transfer};
@@ -141,40 +141,22 @@ fn described(
     }
     // Before etcd 3.6.12, updating a learner's URLs marks it as a voter in the database. So the
     // message decides who is a learner.
-    let members = content.members.iter().cloned().map(|member| Member {
-        id: MemberId(member.id),
-        is_learner: learners.contains(&member.id),
-        name: member.name,
-        peer_urls: member.peer_urls,
-        client_urls: member.client_urls,
-    });
-    let members = members.collect();
-    Ok((
-        SnapshotMeta {
-            at: Position::new(index, term),
-            voters: sorted(voters),
-            learners: sorted(learners),
-        },
-        members,
-    ))
+    let mut members = database::members_of(content);
+    members.iter_mut().for_each(|member| member.is_learner = learners.contains(&member.id.0));
+    let (voters, learners) = (sorted(voters), sorted(learners));
+    Ok((SnapshotMeta { at: Position::new(index, term), voters, learners }, members))
 }
 
 fn mixed_parts(content: &State, release: Release) -> MixedParts {
     let version = |text: &String| Release::parse(text).map(Release::version);
     let downgrade = content.downgrade.as_ref().filter(|downgrade| downgrade.enabled);
-    let alarms = content.alarms.iter().filter_map(|alarm| {
-        let kind = [AlarmKind::NoSpace, AlarmKind::Corrupt]
-            .into_iter()
-            .find(|kind| *kind as i32 == alarm.kind)?;
-        Some(Alarm { member: MemberId(alarm.member), kind })
-    });
     let roles = content.roles.iter().map(|role| {
         (Bytes::copy_from_slice(&role.name), Role { permissions: database::permissions_of(role) })
     });
     MixedParts {
         mixed: Mixed { release, downgrade: downgrade.and_then(|it| version(&it.target_version)) },
         version: content.cluster_version.as_ref().and_then(version),
-        alarms: alarms.collect(),
+        alarms: database::alarms_of(content).collect(),
         roles: roles.collect(),
     }
 }

@@ -7,31 +7,25 @@ use chrono::{DateTime, SecondsFormat, Utc};
 
 /// A duration as etcd's logs show it, in Go's notation: `1.5s`, `2m3s`, `150ms`, `7.2µs`.
 pub fn took(duration: Duration) -> impl fmt::Display {
-    Took(duration)
-}
-
-struct Took(Duration);
-
-impl fmt::Display for Took {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let seconds = self.0.as_secs();
-        if self.0.is_zero() {
+    fmt::from_fn(move |f| {
+        let seconds = duration.as_secs();
+        if duration.is_zero() {
             return f.write_str("0s");
         }
         if seconds < 60 {
             // For durations this short, Rust's notation equals Go's.
-            return write!(f, "{:?}", self.0);
+            return write!(f, "{:?}", duration);
         }
         if seconds >= 3600 {
             write!(f, "{}h", seconds / 3600)?;
         }
-        let rest = Duration::new(seconds % 60, self.0.subsec_nanos());
+        let rest = Duration::new(seconds % 60, duration.subsec_nanos());
         write!(f, "{}m", seconds / 60 % 60)?;
         let fraction = format!("{:09}", rest.subsec_nanos());
         let fraction = fraction.trim_end_matches('0');
         let point = if fraction.is_empty() { "" } else { "." };
         write!(f, "{}{point}{fraction}s", rest.as_secs())
-    }
+    })
 }
 
 /// The time in UTC with microseconds.

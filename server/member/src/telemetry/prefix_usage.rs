@@ -60,13 +60,9 @@ impl PrefixUsage {
     fn row(&mut self, prefix: &[u8], user: &[u8]) -> &mut Row {
         let known = self.rows.iter().position(|row| *row.prefix == *prefix && *row.user == *user);
         if let Some(at) = known {
-            let at = if at > 0 {
-                self.rows.swap(at, at - 1);
-                at - 1
-            } else {
-                at
-            };
-            return &mut self.rows[at];
+            let ahead = at.saturating_sub(1);
+            self.rows.swap(at, ahead);
+            return &mut self.rows[ahead];
         }
         let mut rank = 0;
         if self.rows.len() == ROWS_MAX {

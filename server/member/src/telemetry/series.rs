@@ -19,19 +19,6 @@ impl Counter {
     }
 }
 
-#[derive(Debug, Default)]
-pub struct Gauge(Cell<u64>);
-
-impl Gauge {
-    pub fn set(&self, value: u64) {
-        self.0.set(value);
-    }
-
-    pub fn get(&self) -> u64 {
-        self.0.get()
-    }
-}
-
 #[derive(Debug)]
 pub struct Histogram {
     /// Upper bounds in ascending order, each with the number of values in its bucket (not cumulative).

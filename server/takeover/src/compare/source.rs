@@ -15,7 +15,7 @@ use holdfast_client::secure::{ClientTls, Secure};
 use holdfast_core::id::MemberId;
 use holdfast_core::store::{Cause, FaultKind};
 use holdfast_net::proto::stub::Rpc;
-use holdfast_tls::TlsOptions;
+use holdfast_settings::config::TlsFlags;
 use prost::Message;
 use tokio::time::Instant;
 use tonic::Code;
@@ -81,17 +81,17 @@ impl Source {
 
 /// Makes a client. Attempts alternate between this member's client and peer certificates.
 fn client(pair: &Pair<'_>, attempt: usize) -> Result<Client, Cause> {
-    let tls: Option<&TlsOptions> =
-        pair.takeover.tls.as_ref().map(|tls| [&tls.clients, &tls.peers][attempt % 2]);
-    let files = tls.and_then(|tls| tls.outgoing.as_ref().or(tls.own.as_ref()));
+    let TlsFlags { clients, peers, .. } = &pair.takeover.tls;
+    let tls = [clients, peers][attempt % 2];
+    let files = tls.outgoing.as_ref().or(tls.own.as_ref());
     let text =
         |path: Option<&PathBuf>| path.map(|path| path.display().to_string()).unwrap_or_default();
     let secure = Secure::new(ClientTls {
-        cacert: text(tls.and_then(|tls| tls.trusted_ca.as_ref())),
+        cacert: text(tls.trusted_ca.as_ref()),
         cert: text(files.map(|files| &files.certificate)),
         key: text(files.map(|files| &files.key)),
         insecure_transport: true,
-        skip_verify: pair.takeover.tls.as_ref().is_some_and(|tls| tls.clients.auto),
+        skip_verify: clients.auto,
         report: |error| tracing::warn!(error, "no TLS with a client URL of etcd"),
     });
     let caller = match std::env::var(USER_VARIABLE).ok().filter(|user| !user.is_empty()) {

@@ -125,28 +125,16 @@ fn render_traffic(exposition: &mut Exposition<'_>, all: &[Arc<CallStatistics>]) 
 /// Appends the work that calls have requested, as far as etcd has a metric for it.
 fn render_work(exposition: &mut Exposition<'_>, all: &[Arc<CallStatistics>]) {
     let good = |method| all.iter().map(|one| one.of(method).good.count()).sum::<u64>();
-    let counters: [(&'static str, &str, u64); 5] = [
-        ("etcd_mvcc_range_total", "Ranges answered.", good(Method::Range)),
-        ("etcd_mvcc_txn_total", "Transactions answered.", good(Method::Txn)),
-        (
-            "etcd_debugging_lease_granted_total",
-            "Leases granted through this member.",
-            good(Method::LeaseGrant),
-        ),
-        (
-            "etcd_debugging_lease_revoked_total",
-            "Leases revoked through this member.",
-            good(Method::LeaseRevoke),
-        ),
-        (
-            "etcd_debugging_mvcc_events_total",
-            "Events sent to watchers.",
-            all.iter().map(|one| one.events.get()).sum(),
-        ),
-    ];
-    for (name, help, value) in counters {
-        exposition.counter(name, help).value(value);
-    }
+    exposition.counter("etcd_mvcc_range_total", "Ranges answered.").value(good(Method::Range));
+    exposition.counter("etcd_mvcc_txn_total", "Transactions answered.").value(good(Method::Txn));
+    let help = "Leases granted through this member.";
+    exposition.counter("etcd_debugging_lease_granted_total", help).value(good(Method::LeaseGrant));
+    let help = "Leases revoked through this member.";
+    exposition.counter("etcd_debugging_lease_revoked_total", help).value(good(Method::LeaseRevoke));
+    let events: u64 = all.iter().map(|one| one.events.get()).sum();
+    exposition
+        .counter("etcd_debugging_mvcc_events_total", "Events sent to watchers.")
+        .value(events);
     let mut upto = TtlCounts::default().upto();
     let mut totals = (0.0, 0);
     for ttls in all.iter().map(|one| &one.lease_ttls) {
@@ -234,26 +222,17 @@ const REQUESTS: [(&str, Method); 26] = [
 ];
 
 fn render_maintenance(exposition: &mut Exposition<'_>, all: &[Arc<CallStatistics>]) {
-    let calls: [(&'static str, &str, Method, Doubling); 4] = [
-        ("etcd_mvcc_hash_duration_seconds", "Calls of Hash.", Method::Hash, (10_000, 15)),
-        ("etcd_mvcc_hash_rev_duration_seconds", "Calls of HashKV.", Method::HashKv, (10_000, 15)),
-        (
-            "etcd_disk_backend_snapshot_duration_seconds",
-            "Snapshots for clients, from the call to the last byte handed to its connection.",
-            Method::Snapshot,
-            (10_000, 17),
-        ),
-        (
-            "etcd_disk_backend_defrag_duration_seconds",
-            "Calls of Defragment, which has nothing to do.",
-            Method::Defragment,
-            (100_000, 13),
-        ),
-    ];
-    for (name, help, method, bounds) in calls {
+    let mut histogram = |name, help, method, bounds| {
         let of: Vec<&Latency> = all.iter().map(|one| &one.of(method).good).collect();
         write(&mut exposition.histogram(name, help), "", &doubling(bounds), &of);
-    }
+    };
+    histogram("etcd_mvcc_hash_duration_seconds", "Calls of Hash.", Method::Hash, (10_000, 15));
+    let help = "Calls of HashKV.";
+    histogram("etcd_mvcc_hash_rev_duration_seconds", help, Method::HashKv, (10_000, 15));
+    let help = "Snapshots for clients, from the call to the last byte handed to its connection.";
+    histogram("etcd_disk_backend_snapshot_duration_seconds", help, Method::Snapshot, (10_000, 17));
+    let help = "Calls of Defragment, which has nothing to do.";
+    histogram("etcd_disk_backend_defrag_duration_seconds", help, Method::Defragment, (100_000, 13));
     let open = |one: &Arc<CallStatistics>| {
         let of = one.of(Method::Defragment);
         let ended: u64 = of.ended.iter().map(Count::get).sum();

@@ -17,48 +17,6 @@ enum Value<T: 'static> {
 
 use Value::{Number, Times};
 
-/// Name, help, type, label, value.
-type Row = (&'static str, &'static str, &'static str, &'static str, Value<PeerTally>);
-
-/// The metrics of each peer, except for snapshots.
-const ROWS: [Row; 5] = [
-    (
-        "etcd_network_peer_sent_bytes_total",
-        "Bytes to a peer.",
-        "counter",
-        "To",
-        Number(|peer| peer.sent_bytes.get()),
-    ),
-    (
-        "etcd_network_peer_received_bytes_total",
-        "Bytes from a peer.",
-        "counter",
-        "From",
-        Number(|peer| peer.received_bytes.get()),
-    ),
-    (
-        "etcd_network_peer_sent_failures_total",
-        "Messages to a peer that were dropped.",
-        "counter",
-        "To",
-        Number(|peer| peer.sent_failures.get()),
-    ),
-    (
-        "etcd_network_peer_received_failures_total",
-        "Connections of a peer that ended in an error.",
-        "counter",
-        "From",
-        Number(|peer| peer.received_failures.get()),
-    ),
-    (
-        "etcd_network_peer_round_trip_time_seconds",
-        "From a ping to its answer.",
-        "histogram",
-        "To",
-        Times(|peer| &peer.round_trips),
-    ),
-];
-
 /// Name for snapshots to a peer, name for those from it, help, type, value.
 type SnapshotRow = (&'static str, &'static str, &'static str, &'static str, Value<Shipments>);
 
@@ -107,10 +65,7 @@ pub(super) fn render(exposition: &mut Exposition<'_>, own: MemberId, peers: &Pee
     if !any {
         return;
     }
-    for (name, help, kind, label, value) in ROWS {
-        let mut family = exposition.family(name, help, kind);
-        peers.tallies(&mut |id, peer, _| put(&mut family, label, id, &value, peer));
-    }
+    render_traffic(exposition, peers);
     for (sent, received, help, kind, value) in SNAPSHOTS {
         let mut family = exposition.family(sent, help, kind);
         peers.tallies(&mut |id, peer, _| put(&mut family, "To", id, &value, &peer.sending));
@@ -126,6 +81,27 @@ pub(super) fn render(exposition: &mut Exposition<'_>, own: MemberId, peers: &Pee
     let help = "Times that the connection to a peer was lost.";
     let mut family = exposition.counter("etcd_network_disconnected_peers_total", help);
     peers.tallies(&mut |id, peer, _| family.labelled(&both(id), peer.lost.get()));
+}
+
+fn render_traffic(exposition: &mut Exposition<'_>, peers: &Peers) {
+    let mut count = |name, help, label, number: fn(&PeerTally) -> u64| {
+        let mut family = exposition.counter(name, help);
+        peers.tallies(&mut |id, peer, _| put(&mut family, label, id, &Number(number), peer));
+    };
+    let help = "Bytes to a peer.";
+    count("etcd_network_peer_sent_bytes_total", help, "To", |it| it.sent_bytes.get());
+    let help = "Bytes from a peer.";
+    count("etcd_network_peer_received_bytes_total", help, "From", |it| it.received_bytes.get());
+    let help = "Messages to a peer that were dropped.";
+    count("etcd_network_peer_sent_failures_total", help, "To", |it| it.sent_failures.get());
+    let help = "Connections of a peer that ended in an error.";
+    count("etcd_network_peer_received_failures_total", help, "From", |it| {
+        it.received_failures.get()
+    });
+    let help = "From a ping to its answer.";
+    let mut family = exposition.histogram("etcd_network_peer_round_trip_time_seconds", help);
+    let round_trips = Times(|it: &PeerTally| &it.round_trips);
+    peers.tallies(&mut |id, peer, _| put(&mut family, "To", id, &round_trips, peer));
 }
 
 /// Appends one series, or one histogram, of a peer.

@@ -9,45 +9,29 @@ use std::sync::atomic::Ordering::Relaxed;
 use holdfast_member::telemetry::series::Exposition;
 use holdfast_tls::Tallies;
 
-type Count = fn(&Tallies) -> u64;
-
 /// Appends the series of each kind of connection that uses TLS.
 pub(super) fn render(exposition: &mut Exposition<'_>, all: &[(&'static str, Arc<Tallies>)]) {
     if all.is_empty() {
         return;
     }
-    let labels = |endpoint: &str| format!("{{endpoint=\"{endpoint}\"}}");
-    let counters: [(&'static str, &str, Count); 3] = [
-        (
-            "holdfast_tls_rejected_connections_total",
-            "Connections whose TLS handshake came to nothing.",
-            |tallies| tallies.rejected.load(Relaxed),
-        ),
-        (
-            "holdfast_tls_reloads_total",
-            "Times that changed certificates, keys or lists were taken.",
-            |tallies| tallies.reloads.load(Relaxed),
-        ),
-        (
-            "holdfast_tls_reload_failures_total",
-            "Times that changed files could not be used, and the old ones stayed in use.",
-            |tallies| tallies.failures.load(Relaxed),
-        ),
-    ];
-    for (name, help, value) in counters {
-        let mut family = exposition.counter(name, help);
-        all.iter().for_each(|(endpoint, tallies)| {
-            family.labelled(&labels(endpoint), value(tallies));
-        });
-    }
+    let mut each = |name, help, kind, value: fn(&Tallies) -> i128| {
+        let mut family = exposition.family(name, help, kind);
+        for (endpoint, tallies) in all {
+            family.labelled(&format!("{{endpoint=\"{endpoint}\"}}"), value(tallies));
+        }
+    };
+    let help = "Connections whose TLS handshake came to nothing.";
+    each("holdfast_tls_rejected_connections_total", help, "counter", |it| {
+        it.rejected.load(Relaxed).into()
+    });
+    let help = "Times that changed certificates, keys or lists were taken.";
+    each("holdfast_tls_reloads_total", help, "counter", |it| it.reloads.load(Relaxed).into());
+    let help = "Times that changed files could not be used, and the old ones stayed in use.";
+    each("holdfast_tls_reload_failures_total", help, "counter", |it| {
+        it.failures.load(Relaxed).into()
+    });
     let help = "Whether the files as they are now cannot be used.";
-    let mut family = exposition.gauge("holdfast_tls_files_unusable", help);
-    for (endpoint, tallies) in all {
-        family.labelled(&labels(endpoint), u64::from(tallies.is_stale.load(Relaxed)));
-    }
+    each("holdfast_tls_files_unusable", help, "gauge", |it| it.is_stale.load(Relaxed).into());
     let help = "When the certificate in use or its authority ends, in seconds since 1970.";
-    let mut family = exposition.gauge("holdfast_tls_certificate_end_seconds", help);
-    for (endpoint, tallies) in all {
-        family.labelled(&labels(endpoint), tallies.ends.load(Relaxed));
-    }
+    each("holdfast_tls_certificate_end_seconds", help, "gauge", |it| it.ends.load(Relaxed).into());
 }

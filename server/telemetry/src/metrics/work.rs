@@ -20,7 +20,7 @@ use holdfast_core::api::status::{Role, Status};
 use holdfast_core::node::fact::Fact;
 use holdfast_core::time::Instant;
 use holdfast_member::telemetry::observer::TurnTimes;
-use holdfast_member::telemetry::series::{Counter, Exposition, Gauge, Histogram};
+use holdfast_member::telemetry::series::{Counter, Exposition, Histogram};
 use holdfast_member::telemetry::slow_log::SlowOptions;
 
 /// The counters and histograms that each turn of the driver updates.
@@ -43,7 +43,7 @@ pub(super) struct Work {
     checkpoints: Histogram,
     compactions: Histogram,
     compacted: Counter,
-    last_compaction: Gauge,
+    last_compaction: Cell<u64>,
     promoted: Counter,
     not_promoted: Counter,
 }
@@ -65,7 +65,7 @@ impl Default for Work {
             checkpoints: Histogram::exponential(0.001, 2.0, 14),
             compactions: Histogram::exponential(100.0, 2.0, 14),
             compacted: Counter::default(),
-            last_compaction: Gauge::default(),
+            last_compaction: Cell::default(),
             promoted: Counter::default(),
             not_promoted: Counter::default(),
         }
@@ -73,9 +73,9 @@ impl Default for Work {
 }
 
 impl Work {
-    /// Sets the threshold for slow commits.
-    pub(crate) fn with_slow(self, slow: Duration) -> Work {
-        Work { slow, ..self }
+    /// `slow` is the threshold for slow commits.
+    pub(crate) fn new(slow: Duration) -> Work {
+        Work { slow, ..Work::default() }
     }
 
     pub(super) fn applied(&self, events: &[Event]) {
@@ -148,29 +148,17 @@ impl Work {
     }
 
     pub(super) fn render(&self, exposition: &mut Exposition<'_>) {
-        let counters: [(&'static str, &str, &Counter); 6] = [
-            ("etcd_mvcc_put_total", "Puts applied by this member.", &self.puts),
-            ("etcd_mvcc_delete_total", "Keys deleted by this member.", &self.deletes),
-            ("etcd_server_slow_apply_total", "Turns that took long.", &self.slow_commits),
-            (
-                "etcd_server_heartbeat_send_failures_total",
-                "Heartbeats that left a whole interval late.",
-                &self.late_heartbeats,
-            ),
-            (
-                "etcd_debugging_mvcc_db_compaction_keys_total",
-                "Revisions that compactions have passed.",
-                &self.compacted,
-            ),
-            (
-                "etcd_server_learner_promote_successes",
-                "Learners that got their vote while this member led.",
-                &self.promoted,
-            ),
-        ];
-        for (name, help, counter) in counters {
-            exposition.counter(name, help).value(counter.get());
-        }
+        let mut count =
+            |name, help, counter: &Counter| exposition.counter(name, help).value(counter.get());
+        count("etcd_mvcc_put_total", "Puts applied by this member.", &self.puts);
+        count("etcd_mvcc_delete_total", "Keys deleted by this member.", &self.deletes);
+        count("etcd_server_slow_apply_total", "Turns that took long.", &self.slow_commits);
+        let help = "Heartbeats that left a whole interval late.";
+        count("etcd_server_heartbeat_send_failures_total", help, &self.late_heartbeats);
+        let help = "Revisions that compactions have passed.";
+        count("etcd_debugging_mvcc_db_compaction_keys_total", help, &self.compacted);
+        let help = "Learners that got their vote while this member led.";
+        count("etcd_server_learner_promote_successes", help, &self.promoted);
         let reason = format!("{{Reason=\"{}\"}}", Rejection::LearnerNotReady.text());
         exposition
             .counter("etcd_server_learner_promote_failures", "Learners that were not ready.")

@@ -43,6 +43,7 @@ const LAST: Duration = Duration::from_secs(1);
 /// How long the exiting thread waits for a pending DNS lookup, which may never finish.
 const LOOKUP: Duration = Duration::from_millis(100);
 
+/// Dropping it sends the remaining spans if the collector takes them soon, and ends the thread.
 pub struct Exporter {
     /// Takes the spans of the edges.
     pub sink: Sink,
@@ -72,12 +73,6 @@ impl Exporter {
             runtime.shutdown_timeout(LOOKUP);
         };
         Ok(Exporter { sink, _stop: stop, _thread: OwnedThread::spawn("holdfast-spans", run)? })
-    }
-
-    /// Sends the remaining spans if the collector takes them soon. Then ends the thread. A drop does
-    /// the same.
-    pub fn finish(self) {
-        drop(self);
     }
 }
 

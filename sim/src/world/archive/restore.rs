@@ -11,6 +11,7 @@ use holdfast_core::id::{Index, Position, Revision};
 use holdfast_core::limits::Limits;
 use holdfast_core::mvcc::hash::hash_kv;
 use holdfast_core::mvcc::memory_store::MemoryStore;
+use holdfast_core::store::Cause;
 use holdfast_core::support::rng::Rng;
 use holdfast_member::restore;
 use holdfast_member::restore::replay::{Logs, Until};
@@ -186,8 +187,7 @@ pub(super) fn replay(
     let (_, state) = take_base(&base, &place, &mut store, &mut |_, _| ())?;
     let log_object = |log: &Object| log_object(objects, log);
     let logs = Logs { segment: &log_object, plan, until };
-    logs.replay((limits, at, true), &state, &mut store, &mut |_, _| ())
-        .map_err(|error| error.to_string())?;
+    logs.replay((limits, at, true), &state, &mut store, &mut |_, _| ()).map_err(Cause::from)?;
     Ok(store)
 }
 

@@ -82,7 +82,7 @@ fn expected(version: &str, found: &State) -> State {
 fn snapshots_of_all_versions_are_read() {
     for version in VERSIONS {
         let bytes = snapshot(version);
-        assert_eq!(check_sum(&bytes, |_| {}).expect("it is right"), Sum::Right, "{version}");
+        assert_eq!(check_sum(&bytes).expect("it is right"), Sum::Right, "{version}");
         let database = Database::open(&bytes).expect("it is sound");
         database.reader().check().expect("it is sound");
         let state = database.state().expect("it is sound");
@@ -153,9 +153,7 @@ fn a_snapshot_that_was_read_can_be_written_again() {
         let bytes = snapshot(version);
         let state = Database::open(&bytes).and_then(|file| file.state()).expect("it is sound");
         let written = write(&state, &records(&bytes, 0));
-        let mut parts = 0;
-        assert_eq!(check_sum(&written, |_| parts += 1).expect("it is right"), Sum::Right);
-        assert!(parts > 0);
+        assert_eq!(check_sum(&written).expect("it is right"), Sum::Right);
         let again = Database::open(&written).expect("it is sound");
         again.reader().check().expect("it is sound");
         assert_eq!(again.state().expect("it is sound"), state, "{version}");
@@ -177,9 +175,9 @@ fn an_empty_state_can_be_written() {
 fn a_missing_checksum_is_reported_and_a_wrong_one_is_an_error() {
     let mut bytes = snapshot("3.7");
     let end = bytes.len() - 32;
-    assert_eq!(check_sum(&bytes[..end], |_| {}).expect("it can be read"), Sum::Missing);
+    assert_eq!(check_sum(&bytes[..end]).expect("it can be read"), Sum::Missing);
     bytes[end - 1] ^= 1;
-    let error = check_sum(&bytes, |_| {}).expect_err("a byte is wrong");
+    let error = check_sum(&bytes).expect_err("a byte is wrong");
     assert!(matches!(&error, Error::Sum { stored, found } if stored != found), "{error}");
 }
 

@@ -10,12 +10,10 @@
 use std::sync::Arc;
 
 use holdfast_core::store::{Fault, View};
+use holdfast_member::restore::engine_options;
 use holdfast_storage::disk::{Disk, DiskOp};
-use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions, Inspection, ValueCache};
+use holdfast_storage::engine::{Engine, EngineIdentity, Inspection};
 use holdfast_storage::wal::LogInspection;
-
-/// A small cache is enough, because the values are read once and in order.
-const CACHE_BYTES: usize = 8 << 20;
 
 /// Removes unneeded log files from a disk whose data is given up. Returns the freed bytes.
 pub(in crate::datadir) fn make_room(disk: &Arc<dyn Disk>) -> Result<u64, Fault> {
@@ -33,8 +31,7 @@ pub(in crate::datadir) fn make_room(disk: &Arc<dyn Disk>) -> Result<u64, Fault> 
     if Engine::identity(&**disk).is_ok_and(|identity| Some(identity) != owner) {
         return Ok(0);
     }
-    let cache = Arc::new(ValueCache::new(CACHE_BYTES));
-    let checkpoint = Inspection::new(disk.clone(), &EngineOptions { cache, ..Default::default() })?;
+    let checkpoint = Inspection::new(disk.clone(), &engine_options())?;
     if !checkpoint.is_whole() {
         return Ok(0);
     }

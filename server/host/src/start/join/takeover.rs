@@ -111,9 +111,8 @@ pub(in crate::start) async fn identity(
 }
 
 async fn first_answer(config: &Config, network: &PeerNetwork<'_, impl Runtime>) -> Option<Found> {
-    let others = config.initial_cluster.iter().filter(|member| member.name != config.name);
     let asked: FuturesUnordered<_> =
-        others.flat_map(|it| &it.peer_urls).map(|url| examine(url, network)).collect();
+        super::urls_of_others(config).map(|url| examine(url, network)).collect();
     asked.filter_map(std::future::ready).next().await
 }
 

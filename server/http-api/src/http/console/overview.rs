@@ -12,7 +12,6 @@
 //! The lag of m2 is 20 entries.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -44,9 +43,6 @@ const PATIENCE: Duration = Duration::from_secs(1);
 /// How long the answers of the peers, and the free space of the disk, are cached.
 const MEMBERS_AGE: Duration = Duration::from_secs(1);
 const DISK_AGE: Duration = Duration::from_secs(5);
-/// The pause between two requests to a peer of an older release, which logs a warning for each
-/// request of a summary.
-const OLDER_PAUSE: Duration = Duration::from_secs(60);
 
 pub struct Overview {
     config: Rc<MemberConfig>,
@@ -55,8 +51,6 @@ pub struct Overview {
     takeover: Rc<dyn EtcdProtocol>,
     disk: Background,
     members: Mutex<Option<(Instant, Value)>>,
-    /// The peers whose release serves no summary, and when each was last asked.
-    older: RefCell<BTreeMap<MemberId, Instant>>,
 }
 
 impl Overview {
@@ -79,7 +73,6 @@ impl Overview {
             takeover,
             disk: Background::new(DISK_AGE, space),
             members: Mutex::default(),
-            older: RefCell::default(),
         }
     }
 
@@ -162,7 +155,6 @@ impl Overview {
         let summary = if member.id == self.config.boot.member {
             Ok(self.summary().await)
         } else if !self.metrics.peers().is_some_and(|peers| peers.is_connected(member.id)) {
-            self.older.borrow_mut().remove(&member.id);
             Err(if member.name.is_empty() { "not started" } else { "unreachable" })
         } else if etcd.is_some() {
             Ok(Value::Null)
@@ -177,12 +169,8 @@ impl Overview {
         })
     }
 
-    /// The summary of a connected peer. Null for an older release.
+    /// The summary of a connected peer. Null if its answer is no summary of that peer.
     async fn ask(&self, peer: &response::Member) -> Result<Value, &'static str> {
-        self.older.borrow_mut().retain(|_, asked| asked.elapsed() < OLDER_PAUSE);
-        if self.older.borrow().contains_key(&peer.id) {
-            return Ok(Value::Null);
-        }
         let page = self.takeover.page_of(peer.id, &peer.peer_urls, SUMMARY_PATH);
         let page = tokio::time::timeout(PATIENCE, page)
             .await
@@ -190,11 +178,7 @@ impl Overview {
             .and_then(Result::ok)
             .ok_or("not answering")?;
         let summary = page.and_then(|page| serde_json::from_slice::<Value>(&page).ok());
-        let summary = summary.filter(|summary| summary["id"] == hex(peer.id));
-        if summary.is_none() {
-            self.older.borrow_mut().insert(peer.id, Instant::now());
-        }
-        Ok(summary.unwrap_or_default())
+        Ok(summary.filter(|summary| summary["id"] == hex(peer.id)).unwrap_or_default())
     }
 }
 

@@ -4,12 +4,11 @@ use bytes::Bytes;
 use holdfast_net::gateway::Route;
 use holdfast_net::json::{JsonPieces, to_json, to_message};
 use holdfast_net::runtime;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::sync::mpsc::Sender;
 use tonic::{Code, Status};
 
 use super::call::{Answer, Answers, WHOLE_BYTES_MAX};
-use super::memory_budget::{MemoryBudget, SMALL_BYTES};
+use super::memory_budget::{Held, MemoryBudget, SMALL_BYTES};
 
 /// The bytes of a long answer that are converted at a time.
 const PIECE_BYTES: usize = 256 << 10;
@@ -37,7 +36,7 @@ pub(super) async fn write(route: &'static Route, answer: Answer) -> Result<Bytes
     };
     let json = aside(size, convert).await.map_err(Status::internal)?;
     Ok(match room {
-        Some(room) => Bytes::from_owner(Held { json, _room: room }),
+        Some(_) => Bytes::from_owner(Held { json, _room: room }),
         None => json.into(),
     })
 }
@@ -77,18 +76,6 @@ pub(crate) async fn write_in_pieces(
 /// The text before and after the JSON of an answer.
 fn around(route: &Route) -> (&'static str, &'static str) {
     if route.is_stream { ("{\"result\":", "}\n") } else { ("", "") }
-}
-
-/// JSON that returns its memory to the budget when it has been sent.
-struct Held {
-    json: Vec<u8>,
-    _room: OwnedSemaphorePermit,
-}
-
-impl AsRef<[u8]> for Held {
-    fn as_ref(&self) -> &[u8] {
-        &self.json
-    }
 }
 
 /// Does small work at once, and large work on another thread.

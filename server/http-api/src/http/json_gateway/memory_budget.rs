@@ -27,6 +27,18 @@ pub struct MemoryBudget {
     sleep: fn(Duration) -> Sleep,
 }
 
+/// JSON that returns its memory to the budget when it has been sent.
+pub(crate) struct Held {
+    pub json: Vec<u8>,
+    pub _room: Option<OwnedSemaphorePermit>,
+}
+
+impl AsRef<[u8]> for Held {
+    fn as_ref(&self) -> &[u8] {
+        &self.json
+    }
+}
+
 impl MemoryBudget {
     pub fn new(bytes: usize, sleep: fn(Duration) -> Sleep) -> MemoryBudget {
         let all = u32::try_from(bytes / UNIT_BYTES).unwrap_or(u32::MAX).max(1);
