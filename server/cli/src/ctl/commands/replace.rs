@@ -97,7 +97,17 @@ impl Replacement {
         let other_learner = members.iter().find(|one| one.is_learner && one.id != old.id);
         match (running.contains(&old.id) || listens(old).await, other_learner) {
             (true, _) if old.is_learner => return Ok(old.id),
-            (true, _) => return refuse(format!("member {} is running: stop it first", old.name)),
+            (true, _) if running.contains(&old.id) => {
+                return refuse(format!("member {} is running: stop it first", old.name));
+            }
+            (true, _) => {
+                return refuse(format!(
+                    "a process listens at the URLs of member {}: stop it first. If it is another \
+                     member that has moved there, leave it running: run member remove {:x}, then \
+                     member update for the moved one, and then this command with --name and --peer-urls",
+                    old.name, old.id
+                ));
+            }
             // `--max-learners` would probably refuse the new member after the removal.
             (false, Some(pb::Member { id, .. })) => {
                 return refuse(format!(

@@ -144,6 +144,29 @@ async fn the_advised_command_replaces_a_member_that_has_lost_its_data_and_has_a_
 
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
+async fn a_member_is_replaced_although_another_one_has_moved_to_its_address() {
+    let mut cluster = Cluster::of_three("displaced", 3).await;
+    let [displaced, moved] = [cluster.id(1).await, cluster.id(2).await].map(|id| format!("{id:x}"));
+    cluster.kill_together(&[1, 2]);
+    fs::remove_dir_all(cluster.layout.data_dir(1)).expect("its data can be removed");
+    rename_file(&cluster.layout.data_dir(2), &cluster.layout.data_dir(1)).expect("is moved");
+    cluster.start_in(1, ALL, "existing", &["--name", "m3"]);
+    cluster.put(1, "moved").await;
+
+    let (urls, name) = ([1, 2].map(|at| cluster.peer_url(at)), "--name=m2");
+    let replace = ["member", "replace", &displaced, name, "--peer-urls", &urls[1]];
+    has_all(&cluster.ctl(0, &replace).0, &[&format!("member remove {displaced}"), "member update"]);
+    cluster.change(0, &["member", "remove", &displaced], "removed");
+    cluster.change(0, &["member", "update", &moved, "--peer-urls", &urls[0]], "updated");
+    let (mut command, _) = cluster.begin_replacement(holdfast(&["ctl"]).args(replace));
+    let list = format!("m1={},m3={},m2={}", cluster.peer_url(0), urls[0], urls[1]);
+    cluster.start_in(2, ALL, "existing", &[name, "--initial-cluster", &list]);
+    cluster.put(2, "after").await;
+    assert!(cluster.has(2, "before").await && command.wait().expect("it ends").success());
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_clone_with_the_name_of_its_original_stays_refused_when_it_starts_again() {
     let mut cluster = Cluster::begin("twin", 4, 3);
     cluster.put(2, "before").await;
