@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use holdfast_core::api::query::{Answered, Query};
 use holdfast_core::api::rejection::Rejection;
-use holdfast_core::id::Revision;
 use holdfast_member::auth::Credential;
 use holdfast_sim::clients::history::{OpId, Outcome, Record, outcome_of_rejection};
 use holdfast_sim::clients::wire::{answer, multi_step, request};
@@ -49,10 +48,6 @@ impl User {
     }
 }
 
-fn known_revisions(world: &World) -> KnownRevisions {
-    KnownRevisions { revision: world.model().revision().0, compacted: world.model().compacted().0 }
-}
-
 /// The wanted host, or the next one that is in use.
 fn in_use(world: &World, wanted: usize) -> usize {
     let mut hosts = (0..world.hosts.len()).map(|n| (wanted + n) % world.hosts.len());
@@ -75,7 +70,7 @@ pub(crate) async fn run(world: &World, client: usize) {
             sleep(PAUSE).await;
             continue;
         };
-        let known = known_revisions(world);
+        let known = KnownRevisions::of(&world.model());
         let query = match world.clients.borrow_mut()[client].next(work, truth(), known) {
             Query::MoveLeader { to } => {
                 let id = place_of(to).and_then(|host| world.hosts[host].id());
@@ -139,21 +134,11 @@ impl Call {
         channel: &Channel,
         query: Query,
     ) -> (OpId, Answered) {
-        let (invoked, steps_before) = (truth(), world.model().steps().len());
-        let op = world.verifier.borrow_mut().invoke(Record {
-            client: self.client,
-            member: channel.member,
-            user: self.user.name.clone(),
-            login: self.user.login,
-            query: query.clone(),
-            multi_step: self.multi_step,
-            invoked,
-            returned: None,
-            outcome: Outcome::Pending,
-            floor: Revision(0),
-            steps_before,
-            run: 0,
-        });
+        let invoked = truth();
+        let record =
+            Record::new((self.client, channel.member), query.clone(), invoked, &world.model());
+        let (user, login, multi_step) = (self.user.name.clone(), self.user.login, self.multi_step);
+        let op = world.verifier.borrow_mut().invoke(Record { user, login, multi_step, ..record });
         world.see(&Seen::Asked { op });
         world.say(|| format!("request {} to m{}: {query:?}", op.0, channel.member));
         let answered = timeout(self.patience, self.exchange(world, channel, &query, op)).await;

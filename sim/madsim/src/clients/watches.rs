@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use holdfast_core::watch::{WatchRequest, WatchResponse};
 use holdfast_sim::clients::wire::{answer, request};
+use holdfast_sim::clients::workload::KnownRevisions;
 use holdfast_sim::clients::workload::watch::{Notice, WatchClient};
 use holdfast_sim::config::RngPurpose;
 use holdfast_sim::hardware::clock::Moment;
 use holdfast_sim::laws::Seen;
 use madsim::time::{sleep, timeout};
 
-use super::{Channel, PAUSE, User, in_use, known_revisions};
+use super::{Channel, PAUSE, User, in_use};
 use crate::world::{Phase, World, truth};
 
 pub(crate) async fn run(world: &World, number: usize, client: &RefCell<WatchClient>) {
@@ -59,7 +60,7 @@ async fn watch(
         }
         let mut client = client.borrow_mut();
         requests = match world.phase.get() {
-            Phase::Chaos | Phase::Heal => client.act(known_revisions(world))?,
+            Phase::Chaos | Phase::Heal => client.act(KnownRevisions::of(&world.model()))?,
             Phase::Settle | Phase::Over => {
                 client.unheard += 1;
                 client.revive().into_iter().chain([WatchRequest::Progress]).collect()
