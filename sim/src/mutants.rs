@@ -146,7 +146,7 @@ impl Mutant {
     fn caught_at(&self, world: &Simulator, seed: u64) -> Option<Report> {
         let options = RunOptions { seed, only: Some(self.checker), ..RunOptions::default() };
         let report = (world.run)(options, &|| mutant::activate(self.number));
-        report.violation.is_some().then_some(report)
+        report.violation.as_ref().is_some_and(|it| it.checker == self.checker).then_some(report)
     }
 
     /// All other laws that the bug breaks at this seed, if the run continues after violations.
