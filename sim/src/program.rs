@@ -26,6 +26,7 @@ use crate::page::PageWanted;
 use crate::simulator::Simulator;
 use crate::world::RunOptions;
 use crate::world::report::Totals;
+use crate::world::scenario::runs;
 use crate::world::watchdog::{PATIENCE, watched_for};
 
 /// The most failed seeds of a run that get a page.
@@ -193,6 +194,14 @@ fn run_program(package: &str) -> Result<ExitCode, String> {
 }
 
 fn perform(world: &Simulator, action: Action, out: &Path) -> Result<ExitCode, String> {
+    if let Action::Run { only: Some(law), .. }
+    | Action::Replay { seed: Seed { only: Some(law), .. }, .. }
+    | Action::Shrink(Seed { only: Some(law), .. }) = action
+        && !world.is_madsim
+        && runs::needs_madsim(law)
+    {
+        return Err(format!("only the madsim world checks {law}: add --world madsim"));
+    }
     match action {
         Action::Run { seeds, threads, only, ledger, commit } => {
             let of_ledger = |path: &Path, error| format!("--ledger {}: {error}", path.display());

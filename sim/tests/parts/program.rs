@@ -9,7 +9,7 @@ fn sim(arguments: &[&str]) -> Output {
 
 #[test]
 fn a_wrong_command_line_runs_nothing() {
-    let wrong: [&[&str]; 8] = [
+    let wrong: [&[&str]; 9] = [
         &[],
         &["walk"],
         &["run", "--threads", "x"],
@@ -17,6 +17,7 @@ fn a_wrong_command_line_runs_nothing() {
         &["run", "--verbose"],
         &["replay"],
         &["replay", "1", "--only", "R99"],
+        &["run", "--only", "N2"],
         &["shrink", "1", "--mask", "3,x"],
     ];
     for arguments in wrong {

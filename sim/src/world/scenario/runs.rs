@@ -73,6 +73,11 @@ pub fn is_only_scripted(law: &str) -> bool {
     ![lost_disk::LAW, "N2"].contains(&law) && RUNS.iter().any(|(laws, ..)| laws.contains(&law))
 }
 
+/// Whether only the madsim world checks this law.
+pub(crate) fn needs_madsim(law: &str) -> bool {
+    RUNS.iter().any(|(laws, _, play)| laws.contains(&law) && matches!(play, Play::Madsim(_)))
+}
+
 fn plays(options: &RunOptions) -> impl Iterator<Item = Play> {
     let (seed, only) = (options.seed, options.only);
     RUNS.into_iter().filter_map(move |(laws, share, play)| {
