@@ -65,7 +65,7 @@ fn config_of(seed: u64) -> SeedConfig {
     config.work.think *= 3;
     // Faults begin while the cluster is still being founded.
     let (quiet, every) = (Duration::ZERO, config.faults.every * 2 / 3);
-    config.faults = FaultMix { quiet, every, machine: 6, ..config.faults };
+    config.faults = FaultMix { quiet, every, machine: 9, ..config.faults };
     // Settings are looked up by member number, and each new id gets a new number. So provide enough
     // of them.
     config.edges = config.edges.into_iter().cycle().take(MEMBERS_MAX).collect();

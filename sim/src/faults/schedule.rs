@@ -234,7 +234,7 @@ fn machine(rng: &mut Rng, swarm: &SeedConfig) -> (FaultKind, Duration) {
     let target = target(rng, swarm);
     // After a jump the checkers allow leases and tokens to end at once, so most seeds have none.
     let has_jumps = RngPurpose::Clocks.rng(swarm.seed).fork(2).chance(25);
-    let kind = match rng.below(if has_jumps { 12 } else { 10 }) {
+    let kind = match rng.below(if has_jumps { 17 } else { 15 }) {
         0 => FaultKind::Partition { target, shape: Shape::Bridge(rng.next() as u32) },
         1 => FaultKind::Partition { target, shape: Shape::Ring },
         2 => FaultKind::Partition { target, shape: Shape::Random(rng.next()) },
@@ -244,6 +244,13 @@ fn machine(rng: &mut Rng, swarm: &SeedConfig) -> (FaultKind, Duration) {
         6 => FaultKind::FullDisk { target },
         7 => FaultKind::OlderCopy { target, early: false },
         8 | 9 => FaultKind::Wipe { target },
+        10 => FaultKind::Partition { target, shape: Shape::Split(rng.next() as u32) },
+        // The steps that add these faults leave out the first seconds, in which a cluster is founded.
+        11 | 12 if swarm.has_bad_disks() => {
+            FaultKind::BadDisk { target, what: BadDisk::draw(swarm.seed, rng) }
+        }
+        11..=13 => FaultKind::Leave { target },
+        14 => FaultKind::Sever { target },
         _ => FaultKind::Jump { target },
     };
     let longest = [300, 3_000, 3_000, 9_000][rng.below(4) as usize];
