@@ -71,6 +71,10 @@ impl Clients {
         }
     }
 
+    fn patience(&self) -> Duration {
+        self.site.world.config.limits.request_timeout
+    }
+
     pub(super) fn keep_writes(&self) {
         self.kept.replace(Some(Vec::new()));
     }
@@ -105,7 +109,7 @@ impl Clients {
         let key = self.last_key.get();
         self.send(host, async move |own, channel| {
             let run = own.site.member(host)?.run;
-            put_key(&own.site.world, channel, key).await?;
+            put_key(&own.site.world, channel, key, own.patience()).await?;
             let mut member = own.site.member_mut(host).filter(|it| it.run == run)?;
             member.served_at = Some(truth());
             let write = KeptWrite { key, host, voters: member.voters() };
@@ -116,7 +120,7 @@ impl Clients {
     /// Sends a command of the operator, who does not wait for the answer.
     pub(super) fn command(self: &Rc<Self>, host: usize, write: Write) {
         self.send(host, async |own, channel| {
-            ask(&own.site.world, channel, &Query::Write(write)).await.map(drop)
+            ask(&own.site.world, channel, &Query::Write(write), own.patience()).await.map(drop)
         });
     }
 
@@ -126,7 +130,8 @@ impl Clients {
         let site = &self.site;
         let (kept, knows_data) =
             (self.kept.borrow().as_ref().map(Vec::len), self.peer_with_keys(host));
-        let keys: Keys = read_keys(&site.world, channel).await?.1.into_values().collect();
+        let keys: Keys =
+            read_keys(&site.world, channel, self.patience()).await?.1.into_values().collect();
         let voters = site.member(host).filter(|_| is_current(&site.world, channel))?.voters();
         let is_lacking = |write: &&KeptWrite| {
             write.voters == voters
@@ -159,17 +164,18 @@ impl Clients {
         seen.contains(&b)
     }
 
-    /// Records the peers that a member has just dialled at the addresses in its list.
+    /// Records the peers that a member has just dialled at their listed or their last addresses.
     fn note_contacts(&self, host: usize) {
         let (site, world, now) = (&self.site, &self.site.world, truth());
         for other in site.running() {
             let dialled = world.network.last_dial(address(host), address(other));
             let [own, peer] = [host, other].map(|at| site.member(at).expect("it runs"));
-            let is_listed = || {
+            let is_meant = || {
                 let listed = own.membership.members.get(&peer.id);
                 listed.is_some_and(|it| it.peer_urls == [world.peer_url(other)])
+                    || own.reached.get(&peer.id) == Some(&other)
             };
-            if dialled.is_some_and(|at| now.since(at) <= ROUND) && is_listed() {
+            if dialled.is_some_and(|at| now.since(at) <= ROUND) && is_meant() {
                 for (a, b) in [(&own, &peer), (&peer, &own)] {
                     if !b.history.is_empty() {
                         self.contacts.borrow_mut().entry((a.run, b.run)).or_insert((now, now)).1 =

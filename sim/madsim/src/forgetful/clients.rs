@@ -12,6 +12,9 @@ use crate::clients::Channel;
 use crate::site::Site;
 use crate::site::clients::{Key, Keys, connect, is_current, put_key, read_keys};
 
+/// The longest wait for an answer.
+pub(super) const CALL: Duration = Duration::from_secs(1);
+
 pub(super) async fn run(site: &Site, ledger: &RefCell<Ledger>, host: usize, mut rng: Rng) {
     let mut pause = || sleep(Duration::from_millis(rng.between(100, 500)));
     loop {
@@ -38,14 +41,14 @@ pub(super) async fn write(
 ) -> Option<(Key, Revision)> {
     let side = ledger.borrow().hosts[channel.host].side;
     let key = ledger.borrow_mut().new_key(side);
-    let at = put_key(&site.world, channel, key).await?;
+    let at = put_key(&site.world, channel, key, CALL).await?;
     report(site, channel, ledger.borrow_mut().acknowledged(side, key, at));
     Some((key, at))
 }
 
 async fn read(site: &Site, ledger: &RefCell<Ledger>, channel: &Channel) -> Option<Keys> {
     let owed = ledger.borrow().owed(ledger.borrow().hosts[channel.host].side);
-    let (at, found) = read_keys(&site.world, channel).await?;
+    let (at, found) = read_keys(&site.world, channel, CALL).await?;
     let keys = found.values().copied().collect();
     report(site, channel, ledger.borrow_mut().check_revisions(at, &found));
     report(site, channel, Ledger::check_keys(&owed, &keys));

@@ -17,7 +17,7 @@ use holdfast_core::support::rng::Rng;
 use madsim::time::sleep;
 
 use super::HOSTS;
-use super::clients::write;
+use super::clients::{CALL, write};
 use super::laws::{HostData, Ledger, Side};
 use crate::site::Site;
 use crate::site::backup::Source;
@@ -206,7 +206,7 @@ impl Operator<'_> {
 
     async fn members(&self, main: usize) -> Option<Vec<Member>> {
         let list = Query::MemberList { linearizable: false };
-        match ask(self.world, &connect(self.world, main).await?, &list).await?.body {
+        match ask(self.world, &connect(self.world, main).await?, &list, CALL).await?.body {
             AnswerBody::MemberList(members) => Some(members),
             _ => unreachable!("the query chooses the decoder"),
         }
@@ -225,7 +225,7 @@ impl Operator<'_> {
                     Write::MemberAdd { peer_urls: vec![world.peer_url(host)], is_learner: false }
                 }
             };
-            ask(world, &connect(world, main).await?, &Query::Write(change)).await;
+            ask(world, &connect(world, main).await?, &Query::Write(change), CALL).await;
             None
         };
         let members = self.wait("a new member", add).await?;

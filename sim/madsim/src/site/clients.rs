@@ -17,8 +17,6 @@ use crate::world::World;
 pub(crate) type Key = usize;
 pub(crate) type Keys = BTreeSet<Key>;
 
-const PATIENCE: Duration = Duration::from_secs(1);
-
 /// Connects to a host if it serves.
 pub(crate) async fn connect(world: &World, host: usize) -> Option<Channel> {
     world.hosts[host].is_serving().then_some(())?;
@@ -26,10 +24,15 @@ pub(crate) async fn connect(world: &World, host: usize) -> Option<Channel> {
 }
 
 /// Sends a request. `None` if it fails, or if the channel's process has ended.
-pub(crate) async fn ask(world: &World, channel: &Channel, query: &Query) -> Option<Answer> {
+pub(crate) async fn ask(
+    world: &World,
+    channel: &Channel,
+    query: &Query,
+    patience: Duration,
+) -> Option<Answer> {
     is_current(world, channel).then_some(())?;
-    let call = Call { client: 0, user: User::default(), multi_step: false, patience: PATIENCE };
-    timeout(PATIENCE, call.exchange(world, channel, query, OpId(0))).await.ok()?.ok()
+    let call = Call { client: 0, user: User::default(), multi_step: false, patience };
+    timeout(patience, call.exchange(world, channel, query, OpId(0))).await.ok()?.ok()
 }
 
 pub(crate) fn is_current(world: &World, channel: &Channel) -> bool {
@@ -37,11 +40,16 @@ pub(crate) fn is_current(world: &World, channel: &Channel) -> bool {
 }
 
 /// Returns the revision of the put if it is acknowledged.
-pub(crate) async fn put_key(world: &World, channel: &Channel, key: Key) -> Option<Revision> {
+pub(crate) async fn put_key(
+    world: &World,
+    channel: &Channel,
+    key: Key,
+    patience: Duration,
+) -> Option<Revision> {
     let Op::Put(put) = put(&format!("{PREFIX}{key:0DIGITS$}")) else {
         unreachable!("it makes a put")
     };
-    let at = ask(world, channel, &Query::Write(Write::Put(put))).await?.header.revision;
+    let at = ask(world, channel, &Query::Write(Write::Put(put)), patience).await?.header.revision;
     world.note(format_args!("h{} acknowledges key {key} at {at}", channel.host));
     Some(at)
 }
@@ -50,8 +58,10 @@ pub(crate) async fn put_key(world: &World, channel: &Channel, key: Key) -> Optio
 pub(crate) async fn read_keys(
     world: &World,
     channel: &Channel,
+    patience: Duration,
 ) -> Option<(Revision, BTreeMap<Revision, Key>)> {
-    let Answer { header, body } = ask(world, channel, &Query::Range(Range::of(all_keys()))).await?;
+    let Answer { header, body } =
+        ask(world, channel, &Query::Range(Range::of(all_keys())), patience).await?;
     let AnswerBody::Range(range) = body else { unreachable!("the query chooses the decoder") };
     let pairs = range.kvs.iter().map(|pair| Pair::decode(pair).expect("pairs are well formed"));
     let numbered = |pair: Pair| Some((Revision(pair.modified), keys_in(&pair.key).next()?));

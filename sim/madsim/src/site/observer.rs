@@ -52,7 +52,9 @@ pub(crate) struct Observed {
     /// The revision of the state that `history` shows.
     revision: Revision,
     /// The host to which it last had a connection, for each peer.
-    reached: BTreeMap<MemberId, usize>,
+    pub reached: BTreeMap<MemberId, usize>,
+    /// The acknowledgements that were sent to it, by their terms.
+    acknowledgements: BTreeMap<Term, Vec<Acknowledgement>>,
 }
 
 /// What has passed between the members.
@@ -62,8 +64,6 @@ pub(crate) struct Traffic {
     pub removed: BTreeSet<MemberId>,
     /// The pairs of hosts that have accepted each other.
     pub joined: BTreeSet<(usize, usize)>,
-    /// By the id and the term of the leader.
-    acknowledgements: BTreeMap<(MemberId, Term), Vec<Acknowledgement>>,
 }
 
 /// An acknowledgement of entries, with what its sender has really had.
@@ -127,8 +127,10 @@ impl Observer for HistoryObserver {
                     let (from, index, history) = (own.id, raft.log.index, own.history.clone());
                     let sent =
                         Acknowledgement { from, index, entry: node.log_entry(index), history };
-                    let all = &mut self.site.traffic.borrow_mut().acknowledgements;
-                    all.entry((*to, raft.term)).or_default().push(sent);
+                    let receiver = own.reached.get(to).and_then(|at| self.site.member_mut(*at));
+                    if let Some(mut leader) = receiver.filter(|it| it.id == *to) {
+                        leader.acknowledgements.entry(raft.term).or_default().push(sent);
+                    }
                 }
                 _ => {}
             }
@@ -198,14 +200,13 @@ impl HistoryObserver {
         let leading = (role == Role::Leader).then(|| (term, commit, voters.clone()));
         let before = std::mem::replace(&mut own.leading, leading);
         let Some((_, _, old)) = before.filter(|it| it.0 == term && it.1 < commit) else { return };
-        let traffic = self.site.traffic.borrow();
         let agrees = |sent: &Acknowledgement| {
             let entries = sent.entry.clone().zip(driver.node().log_entry(sent.index));
             sent.history.iter().zip(&*own.history).all(|(theirs, own)| theirs == own)
                 && entries.is_none_or(|(theirs, own)| theirs == own)
         };
         let has = |id: MemberId, is_agreeing| {
-            let mut all = traffic.acknowledgements.get(&(own.id, term)).into_iter().flatten();
+            let mut all = own.acknowledgements.get(&term).into_iter().flatten();
             all.any(|sent| sent.from == id && sent.index >= commit && agrees(sent) == is_agreeing)
         };
         let suffice = |voters: &[MemberId]| {
