@@ -76,8 +76,10 @@ fn a_partition_silences_connections() {
     let (seed, number) = (0..).find_map(of_seed).expect("the seeds have no end");
     let mask = format!("0-{},{}-999", number - 1, number + 1);
     let trace = madsim(&["replay", &seed.to_string(), "--mask", &mask, "--verbose"]);
-    assert!(trace.contains(" Partition {") && trace.contains(" 1 faults, 0 crashes"), "{trace}");
-    assert!(trace.contains("no sign of life for 5 s"), "{trace}");
+    // The recovery has crashes of its own.
+    let (chaos, recovery) = trace.split_once("the faults end").expect("the run gets that far");
+    assert!(chaos.contains(" Partition {") && recovery.contains(" 1 faults, "), "{trace}");
+    assert!(chaos.contains("no sign of life for 5 s") && !chaos.contains(" is down"), "{trace}");
 }
 
 /// Seed 1 uses TLS. Its trace must repeat although the TLS keys do not come from the seed.
