@@ -41,8 +41,6 @@ use holdfast_telemetry::edge_reports::EdgeReports;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tracing::{info, warn};
 
-use crate::start::serving::FurtherEdges;
-
 /// The most edge threads if the flag does not set their number. One driver cannot keep more busy.
 const CHOSEN_MAX: usize = 8;
 
@@ -189,6 +187,16 @@ impl EdgeThreads {
         }
         answers
     }
+}
+
+/// A member's edges other than the one on the driver's thread.
+#[expect(async_fn_in_trait, reason = "the future stays on the driver's thread")]
+pub trait FurtherEdges {
+    fn stop(&self);
+
+    fn connections(&self) -> usize;
+
+    async fn failed(&self) -> Fault;
 }
 
 impl FurtherEdges for EdgeThreads {

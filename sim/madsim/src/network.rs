@@ -21,12 +21,10 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 pub(crate) use holdfast_sim::faults::schedule::Firewall;
-use holdfast_sim::hardware::clock::Moment;
 use madsim::net::{NetSim, TcpStream};
 use madsim::task::NodeId;
+use madsim::time::TimeHandle;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-
-use crate::world::truth;
 
 /// The time after which a kernel repeats a dial.
 const DIAL_AGAIN: Duration = Duration::from_secs(1);
@@ -43,7 +41,7 @@ struct Links {
     firewalls: Vec<(IpAddr, Firewall)>,
     ends: Vec<Weak<RefCell<End>>>,
     /// When a dial has last succeeded, by dialler and acceptor.
-    dials: BTreeMap<(IpAddr, IpAddr), Moment>,
+    dials: BTreeMap<(IpAddr, IpAddr), Duration>,
 }
 
 impl Links {
@@ -148,12 +146,14 @@ impl Network {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
         let stream = TcpStream::connect(remote).await?;
-        self.0.borrow_mut().dials.insert((own, remote.ip()), truth());
+        self.0.borrow_mut().dials.insert((own, remote.ip()), TimeHandle::current().elapsed());
         Ok(self.add_end(stream, own, remote))
     }
 
-    pub(crate) fn last_dial(&self, from: IpAddr, to: IpAddr) -> Option<Moment> {
-        self.0.borrow().dials.get(&(from, to)).copied()
+    /// Whether a dial has succeeded within this time.
+    pub(crate) fn has_dialled(&self, from: IpAddr, to: IpAddr, within: Duration) -> bool {
+        let now = TimeHandle::current().elapsed();
+        self.0.borrow().dials.get(&(from, to)).is_some_and(|at| now - *at <= within)
     }
 
     pub(crate) fn add_end(&self, stream: TcpStream, own: IpAddr, remote: SocketAddr) -> Stream {

@@ -15,6 +15,7 @@ use holdfast_net::grpc::GrpcOptions;
 use holdfast_net::runtime::{Runtime, RuntimeTimer};
 
 use super::control::{Control, Failure, Request};
+pub use crate::edge_threads::FurtherEdges;
 
 /// How long a leader that stops waits for another to take over.
 const HANDOVER: Duration = Duration::from_millis(1200);
@@ -29,16 +30,6 @@ const SAVE: Duration = Duration::from_secs(5);
 
 /// The longest wait for the small write that records the end of the log. A full disk may refuse it.
 const NOTE_LOG_END: Duration = Duration::from_secs(1);
-
-/// A member's edges other than the one on the driver's thread.
-#[expect(async_fn_in_trait, reason = "the future stays on the driver's thread")]
-pub trait FurtherEdges {
-    fn stop(&self);
-
-    fn connections(&self) -> usize;
-
-    async fn failed(&self) -> Fault;
-}
 
 /// Serves clients until an order or a fault ends the member. `serving` is the future of
 /// [`Member::serve_clients`]. `on_ready` is called when the member begins to answer calls.

@@ -168,14 +168,13 @@ impl Clients {
     fn note_contacts(&self, host: usize) {
         let (site, world, now) = (&self.site, &self.site.world, truth());
         for other in site.running() {
-            let dialled = world.network.last_dial(address(host), address(other));
             let [own, peer] = [host, other].map(|at| site.member(at).expect("it runs"));
             let is_meant = || {
                 let listed = own.membership.members.get(&peer.id);
                 listed.is_some_and(|it| it.peer_urls == [world.peer_url(other)])
                     || own.reached.get(&peer.id) == Some(&other)
             };
-            if dialled.is_some_and(|at| now.since(at) <= ROUND) && is_meant() {
+            if world.network.has_dialled(address(host), address(other), ROUND) && is_meant() {
                 for (a, b) in [(&own, &peer), (&peer, &own)] {
                     if !b.history.is_empty() {
                         self.contacts.borrow_mut().entry((a.run, b.run)).or_insert((now, now)).1 =

@@ -171,9 +171,9 @@ impl HistoryObserver {
             return;
         };
         own.reached.insert(peer, other);
-        let dialled = site.world.network.last_dial(address(self.host), address(other));
-        site.unit(other).is_undialled_clone &=
-            dialled.is_none_or(|at| truth().since(at) > HANDSHAKE);
+        if site.world.network.has_dialled(address(self.host), address(other), HANDSHAKE) {
+            site.unit(other).is_undialled_clone = false;
+        }
     }
 
     /// Checks that the receiver of a message is not a clone that no peer has dialled (N3).
