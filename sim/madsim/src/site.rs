@@ -82,6 +82,8 @@ pub(crate) struct Unit {
     pub started: Moment,
     /// Why the last process has ended by itself.
     pub end: Option<Fault>,
+    /// Why the member's files were refused. With `--auto-replace`, the process may log that and go on.
+    pub refusal: Option<Fault>,
     /// The last problem that a process has reported, with the remedy and the peers that the message
     /// names.
     pub message: Option<(Finding, Remedy, Vec<MemberId>)>,
@@ -189,6 +191,7 @@ impl Site {
             let unit = &mut *self.unit(host);
             (unit.started, unit.end, unit.message, unit.accepts_loss) =
                 (truth(), None, None, false);
+            unit.refusal = None;
             self.say(format_args!("has started h{host} with {:?}", unit.flags()));
             unit.config(&self.world, host)
         };

@@ -285,10 +285,11 @@ async fn start(operator: &mut Operator, at: usize, backup: &Backup, may_need_con
         }
         let boots = site.world.hosts[at].state.borrow().boot_id;
         operator.start(at).await;
-        while site.runs(at) && site.member(at).is_none() {
+        while site.runs(at) && site.member(at).is_none() && site.unit(at).refusal.is_none() {
             sleep(TICK / 10).await;
         }
-        let refusal = site.unit(at).end.take();
+        let end = site.unit(at).end.take();
+        let refusal = end.or(site.unit(at).refusal.take());
         if disk.is_cut() || attempt < 2 && refusal.is_none() && operator.rng.chance(30) {
             sleep(Duration::from_micros(operator.rng.below(5_000))).await;
             site.stop(at, true).await;
@@ -297,6 +298,7 @@ async fn start(operator: &mut Operator, at: usize, backup: &Backup, may_need_con
             continue; // the power has failed
         }
         let Some(fault) = refusal else { break };
+        site.stop(at, false).await;
         let code = fault.cause.split("--accept-copy=").nth(1).and_then(|rest| rest.get(..8));
         let (code, unit) =
             (code.and_then(|it| u32::from_str_radix(it, 16).ok()), &mut site.unit(at));

@@ -96,7 +96,9 @@ impl SimHost for Machine {
         let config = MemberConfig { boot, further_edges: 0, connections_max: 1_000, ..config };
         let disks = Disks { archive, ..disks };
         let observer = Rc::new(HistoryObserver { site: site(), host: self.0 });
-        Ok((Member::start(runtime, disks, helpers, config, observer).await?, edges))
+        let started = Member::start(runtime, disks, helpers, config, observer).await;
+        site().unit(self.0).refusal = started.as_ref().err().cloned();
+        Ok((started?, edges))
     }
 
     fn member_ended(self) {
