@@ -50,7 +50,7 @@ const MEETING: Duration = Duration::from_secs(12);
 pub(crate) fn make_mistakes(runtime: &Runtime, options: RunOptions) -> Report {
     let (config, rng) = draw(options.seed, [3, 3, 3, 3, 3, 5, 2, 1]);
     let script = async |rng| {
-        let operator = &mut Operator::found_cluster(rng).await;
+        let operator = &mut Operator::found_cluster(rng, true).await;
         clones::start_behind_firewall(operator).await;
         mistakes::make(operator).await;
         operator.site.say("lets all machines meet");
@@ -72,7 +72,7 @@ pub(crate) fn make_mistakes(runtime: &Runtime, options: RunOptions) -> Report {
 pub(crate) fn copy_files(runtime: &Runtime, options: RunOptions) -> Report {
     let (mut config, mut rng) = draw(options.seed, [3, 3, 3, 3, 1, 1, 1, 1]);
     config.limits.checkpoint_entries = rng.between(10, 200);
-    let script = async |rng| copies::run(&mut Operator::found_cluster(rng).await).await;
+    let script = async |rng| copies::run(&mut Operator::found_cluster(rng, false).await).await;
     site::simulate(runtime, options, config, move || script(rng.fork(1)))
 }
 

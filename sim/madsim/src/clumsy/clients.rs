@@ -45,16 +45,16 @@ struct KeptWrite {
 }
 
 impl Clients {
-    pub(super) fn start(site: Rc<Site>, rng: Rng) -> Rc<Clients> {
+    /// With `may_spare`, half of the runs give no puts to a member that is empty after five seconds.
+    pub(super) fn start(site: Rc<Site>, rng: Rng, may_spare: bool) -> Rc<Clients> {
         let (last_key, channels, kept, contacts) = Default::default();
         let clients = Rc::new(Clients { site, last_key, channels, kept, contacts });
-        spawn_local(clients.clone().run(rng));
+        spawn_local(clients.clone().run(rng, may_spare));
         clients
     }
 
-    async fn run(self: Rc<Self>, mut rng: Rng) {
-        // In some runs, a member that is empty after five seconds gets no puts.
-        let spares_empty = rng.chance(50);
+    async fn run(self: Rc<Self>, mut rng: Rng, may_spare: bool) {
+        let spares_empty = rng.chance(50) && may_spare;
         loop {
             sleep(ROUND).await;
             for host in self.site.running() {

@@ -56,10 +56,10 @@ impl Volume {
 }
 
 impl Operator {
-    pub(super) async fn found_cluster(rng: Rng) -> Operator {
+    pub(super) async fn found_cluster(rng: Rng, may_spare_empty: bool) -> Operator {
         let site = site();
         let machines = site.hosts().map(|_| Machine::default()).collect();
-        let clients = Clients::start(site.clone(), rng.fork(0));
+        let clients = Clients::start(site.clone(), rng.fork(0), may_spare_empty);
         let mut operator = Operator { site, clients, machines, rng };
         for host in 0..operator.founders() {
             operator.start(host).await;
