@@ -8,7 +8,8 @@
 //! The copy of a stopped member must start. The copy of a running member may be refused in two cases: a
 //! checkpoint has ended during the copying, or the files were overwritten in place. The operator adds the
 //! flag that a refusal names. A cluster whose files were overwritten in place may wait for
-//! entries, because not every voter can know that it is a copy.
+//! entries, because not every voter can know that it is a copy. A cluster may also wait for the values of a
+//! checkpoint that has ended while its latest copy was made.
 //!
 //! Worked example: the tool copies a segment, the member writes 30 more batches, and the tool copies
 //! `wal/end`. The copy starts without these batches.
@@ -145,7 +146,7 @@ async fn copy_and_put_back(operator: &mut Operator, all: &[usize]) {
         true if backups.iter().any(|backup| backup.has_raced) => (&[][..], copied),
         true => (&before[..], copied),
     };
-    if expect_service(operator, all, is_rollback, placing).await {
+    if expect_service(operator, all, &backups, placing).await {
         // Ignores writes that only the copy commits, because the original replaced or never applied them.
         let mut history = longest_history(&site).to_vec();
         history.retain(|key| original.contains(key));
@@ -170,9 +171,10 @@ fn expect_kept(site: &Site, at: usize, leftovers: &Files) {
 async fn expect_service(
     operator: &Operator,
     all: &[usize],
-    is_rollback: bool,
+    backups: &[Backup],
     placing: Placing,
 ) -> bool {
+    let is_rollback = backups.len() == all.len();
     let (site, began) = (&operator.site, Some(truth()));
     let members = || all.iter().filter_map(|at| site.member(*at));
     if site.running() != all || 2 * members().filter(|it| it.has_state).count() <= all.len() {
@@ -191,7 +193,13 @@ async fn expect_service(
     let has_majority = 2 * members().filter(|it| it.served_at > began).count() > all.len();
     // A member with a later copy may be fenced if the majority elected a leader before it started.
     let is_fenced = has_majority && all.iter().any(|at| site.unit(*at).message.is_some());
-    if !is_rollback || !(is_fenced || placing == Placing::InPlace && awaits_entries) {
+    // The latest copy may lack a file of a checkpoint, and then no other copy has its values.
+    let keys = |at: &&usize| site.member(**at).map(|it| it.history.len());
+    let is_torn =
+        |at: &usize| backups[*at].has_raced && site.member(*at).is_some_and(|it| it.is_damaged);
+    let lacks_values = is_rollback && all.iter().max_by_key(keys).is_some_and(is_torn);
+    if !is_rollback || !(is_fenced || lacks_values || placing == Placing::InPlace && awaits_entries)
+    {
         site.broke("O8", "the members have started from copies, and do not serve");
     }
     false

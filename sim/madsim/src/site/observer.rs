@@ -41,6 +41,7 @@ pub(crate) struct Observed {
     /// The number of keys in its last checkpoint.
     pub saved_keys: usize,
     pub has_state: bool,
+    pub is_damaged: bool,
     /// Whether it lacks entries that it has acknowledged.
     pub awaits_entries: bool,
     /// When it has last acknowledged a put.
@@ -118,6 +119,7 @@ impl Observer for HistoryObserver {
         let (node, saved) = (driver.node(), driver.engine().checkpoint().1.revision);
         own.saved_keys = own.revisions.partition_point(|revision| *revision <= saved);
         (own.has_state, own.awaits_entries) = (!node.lacks_state(), node.virtual_tail().is_some());
+        own.is_damaged = driver.engine().damage().places > 0;
         for order in &output.orders {
             match order {
                 DriverOrder::Membership(membership) => own.membership = membership.clone(),
