@@ -130,8 +130,12 @@ impl Clients {
         let site = &self.site;
         let (kept, knows_data) =
             (self.kept.borrow().as_ref().map(Vec::len), self.peer_with_keys(host));
-        let keys: Keys =
-            read_keys(&site.world, channel, self.patience()).await?.1.into_values().collect();
+        let keys: Keys = read_keys(&site.world, channel, self.patience())
+            .await?
+            .1
+            .iter()
+            .map(|(_, key)| *key)
+            .collect();
         let voters = site.member(host).filter(|_| is_current(&site.world, channel))?.voters();
         let is_lacking = |write: &&KeptWrite| {
             write.voters == voters

@@ -49,7 +49,8 @@ pub(super) async fn write(
 async fn read(site: &Site, ledger: &RefCell<Ledger>, channel: &Channel) -> Option<Keys> {
     let owed = ledger.borrow().owed(ledger.borrow().hosts[channel.host].side);
     let (at, found) = read_keys(&site.world, channel, CALL).await?;
-    let keys = found.values().copied().collect();
+    let keys = found.iter().map(|(_, key)| *key).collect();
+    let found = found.into_iter().collect();
     report(site, channel, ledger.borrow_mut().check_revisions(at, &found));
     report(site, channel, Ledger::check_keys(&owed, &keys));
     site.count(ONE_MEANING, found.len());

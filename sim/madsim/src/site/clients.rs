@@ -1,6 +1,6 @@
 //! The requests of a scripted run. Clients put new keys and read all keys. Nobody deletes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use holdfast_core::api::query::{Answer, AnswerBody, Query, Write};
@@ -54,12 +54,13 @@ pub(crate) async fn put_key(
     Some(at)
 }
 
-/// Reads linearizably. Returns the revision of the answer, and each key by its own revision.
+/// Reads linearizably. Returns the revision of the answer, and each key with its own revision. A raise
+/// may put several keys again at one revision.
 pub(crate) async fn read_keys(
     world: &World,
     channel: &Channel,
     patience: Duration,
-) -> Option<(Revision, BTreeMap<Revision, Key>)> {
+) -> Option<(Revision, Vec<(Revision, Key)>)> {
     let Answer { header, body } =
         ask(world, channel, &Query::Range(Range::of(all_keys())), patience).await?;
     let AnswerBody::Range(range) = body else { unreachable!("the query chooses the decoder") };
