@@ -23,7 +23,6 @@ use holdfast_core::mvcc::Pairs;
 use holdfast_core::support::rng::Rng;
 
 use crate::clients::history::{OpId, Outcome, Record};
-use crate::config::member_id;
 use crate::laws::possible_states::{Newest, PossibleStates};
 use crate::laws::{Checker, Scene, Seen, Verdict};
 
@@ -155,7 +154,7 @@ impl NamedState {
     fn own_errors(&self, scene: &Scene<'_>, member: usize) -> Vec<String> {
         use Trouble::{CatchesUp, DiskFull, LacksState, NoRoomForSnapshot};
         let mut errors = vec![Rejection::NoLeader.text().to_owned()];
-        if scene.model.removed().contains(&member_id(member)) {
+        if scene.model.removed().contains(&scene.history.member_id(member)) {
             errors.push(Finding::Removed.message().to_owned());
         }
         if self.filled_beside_etcd.contains(&member) {
