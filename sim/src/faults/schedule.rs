@@ -245,7 +245,7 @@ fn machine(rng: &mut Rng, swarm: &SeedConfig) -> (FaultKind, Duration) {
         7 => FaultKind::OlderCopy { target, early: false },
         8 | 9 => FaultKind::Wipe { target },
         10 => FaultKind::Partition { target, shape: Shape::Split(rng.next() as u32) },
-        // The steps that add these faults leave out the first seconds, in which a cluster is founded.
+        // `schedule` also adds bad disks, stops and resets, but none while the cluster is being founded.
         11 | 12 if swarm.has_bad_disks() => {
             FaultKind::BadDisk { target, what: BadDisk::draw(swarm.seed, rng) }
         }

@@ -113,7 +113,10 @@ impl Clients {
             let mut member = own.site.member_mut(host).filter(|it| it.run == run)?;
             member.served_at = Some(truth());
             let write = KeptWrite { key, host, voters: member.voters() };
-            own.kept.borrow_mut().as_mut().map(|kept| kept.push(write)).or(Some(()))
+            if let Some(kept) = &mut *own.kept.borrow_mut() {
+                kept.push(write);
+            }
+            Some(())
         });
     }
 
@@ -168,7 +171,8 @@ impl Clients {
         seen.contains(&b)
     }
 
-    /// Records the peers that a member has just dialled at their listed or their last addresses.
+    /// Records which peers a member has just dialled, for O5. A dial counts if the member list has the
+    /// peer at that address, or if the member has last reached the peer there.
     fn note_contacts(&self, host: usize) {
         let (site, world, now) = (&self.site, &self.site.world, truth());
         for other in site.running() {

@@ -7,9 +7,11 @@
 //!
 //! The copy of a stopped member must start. The copy of a running member may be refused in two cases: a
 //! checkpoint has ended during the copying, or the files were overwritten in place. The operator adds the
-//! flag that a refusal names. A cluster whose files were overwritten in place may wait for
-//! entries, because not every voter can know that it is a copy. A cluster may also wait for the values of a
-//! checkpoint that has ended while its latest copy was made.
+//! flag that a refusal names.
+//!
+//! A cluster of copies need not serve if it waits for data that no copy has:
+//!  - Log entries, if the files were overwritten in place. Not every voter can then know that it is a copy.
+//!  - Values, if a checkpoint has deleted their file before the tool could read it.
 //!
 //! Worked example: the tool copies a segment, the member writes 30 more batches, and the tool copies
 //! `wal/end`. The copy starts without these batches.
@@ -193,7 +195,7 @@ async fn expect_service(
     let has_majority = 2 * members().filter(|it| it.served_at > began).count() > all.len();
     // A member with a later copy may be fenced if the majority elected a leader before it started.
     let is_fenced = has_majority && all.iter().any(|at| site.unit(*at).message.is_some());
-    // The latest copy may lack a file of a checkpoint, and then no other copy has its values.
+    // If the copy with the most keys lacks a value file, the other copies may end before those values.
     let keys = |at: &&usize| site.member(**at).map(|it| it.history.len());
     let is_torn =
         |at: &usize| backups[*at].has_raced && site.member(*at).is_some_and(|it| it.is_damaged);

@@ -54,7 +54,7 @@ pub(crate) struct Observed {
     revision: Revision,
     /// The host to which it last had a connection, for each peer.
     pub reached: BTreeMap<MemberId, usize>,
-    /// The acknowledgements that were sent to it, by their terms.
+    /// The acknowledgements of entries that followers have sent to this member, for each term.
     acknowledgements: BTreeMap<Term, Vec<Acknowledgement>>,
 }
 
