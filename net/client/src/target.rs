@@ -7,7 +7,7 @@
 //! Worked example: `:2379`, `[localhost]` and `http://localhost:2379/` are all `localhost:2379`.
 //! `unix:///run/a` is the socket `/run/a`, and `unix://a` the socket `a` in the current folder.
 
-use holdfast_net::runtime::address::{address_and_path, resolvable};
+use holdfast_net::runtime::address::{UrlParts, resolvable, split_url};
 
 use crate::exit::Exit;
 
@@ -33,11 +33,8 @@ impl Target {
                 return Ok(Target { address, is_unix: true, is_secure });
             }
         }
-        let (scheme, rest) = match endpoint.split_once("://") {
-            Some((scheme, rest)) => (scheme.to_ascii_lowercase(), rest),
-            None => (String::new(), endpoint),
-        };
-        let (port, is_secure) = match scheme.as_str() {
+        let UrlParts { scheme, host, port, .. } = split_url(endpoint);
+        let (usual_port, is_secure) = match scheme.as_str() {
             "" => ("2379", None),
             "http" => ("80", Some(false)),
             "https" => ("443", Some(true)),
@@ -48,13 +45,7 @@ impl Target {
                 return Err(Exit::bad_args(text));
             }
         };
-        let (authority, _) = address_and_path(rest);
-        // The colons of an IPv6 address are in brackets.
-        let (host, given) = match authority.rsplit_once(':') {
-            Some((host, given)) if !given.contains(']') => (host, given),
-            _ => (authority, port),
-        };
-        let address = resolvable(&format!("{host}:{given}"), "localhost");
+        let address = resolvable(&format!("{host}:{}", port.unwrap_or(usual_port)), "localhost");
         match address.parse::<http::uri::Authority>() {
             Ok(parsed) if parsed.port_u16().is_some() => {
                 Ok(Target { address, is_unix: false, is_secure })

@@ -23,6 +23,25 @@ pub fn is_secure(url: &str) -> bool {
     url.starts_with("https://") || url.starts_with("unixs://")
 }
 
+/// The parts of a URL, none of which is checked. A user, a query and a fragment are left out.
+pub struct UrlParts<'a> {
+    /// In lower case; empty if the URL has no `://`.
+    pub scheme: String,
+    /// An IPv6 address keeps its brackets.
+    pub host: &'a str,
+    /// What follows the last colon behind the brackets.
+    pub port: Option<&'a str>,
+    pub path: &'a str,
+}
+
+pub fn split_url(url: &str) -> UrlParts<'_> {
+    let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
+    let (address, path) = address_and_path(rest);
+    let split = address.rsplit_once(':').filter(|(_, port)| !port.contains(']'));
+    let (host, port) = split.map_or((address, None), |(host, port)| (host, Some(port)));
+    UrlParts { scheme: scheme.to_ascii_lowercase(), host, port, path }
+}
+
 /// Splits the part of a URL after `://` into `host:port` and the path. A user, a query and a fragment
 /// are left out.
 pub fn address_and_path(rest: &str) -> (&str, &str) {

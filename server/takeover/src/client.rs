@@ -16,7 +16,7 @@ use holdfast_etcd_peer::invalid;
 use holdfast_etcd_peer::raftpb::MESSAGE_BYTES_MAX;
 use holdfast_http::client::{self as http1, Outgoing, collect, whole};
 use holdfast_net::runtime::address::{address_of, place_of};
-use holdfast_net::runtime::socket::file_of;
+use holdfast_net::runtime::socket::host_of;
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -186,7 +186,6 @@ impl Client {
 
         let http = http1::Client::open(Box::new(stream), JoinSet::spawn_local).await;
         let http = http.map_err(broken)?;
-        let host = if file_of(address_of(url)).is_some() { "localhost" } else { address_of(url) };
-        Ok(Connection { http, host: host.to_owned() })
+        Ok(Connection { http, host: host_of(address_of(url)).to_owned() })
     }
 }

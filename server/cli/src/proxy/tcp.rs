@@ -27,7 +27,7 @@ use holdfast_host::start::supervisor::Signals;
 use holdfast_host::start::{connections_max, tell_service_manager};
 use holdfast_http_api::http::member_pages::bind;
 use holdfast_net::runtime::Runtime;
-use holdfast_net::runtime::address::{address_and_path, resolvable};
+use holdfast_net::runtime::address::{UrlParts, resolvable, split_url};
 use holdfast_net::runtime::aside::resolve;
 use holdfast_net::runtime::socket::{Listener, Socket};
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
@@ -168,15 +168,14 @@ impl From<Target> for Member {
 
 /// `host:port` of an endpoint. The default port is etcd's.
 fn address_of(url: &str) -> String {
-    let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
-    let (address, _) = address_and_path(rest);
-    let port = address.rsplit_once(':').map(|(_, port)| port);
-    match port {
-        Some(port) if !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit()) => {
-            resolvable(address, "localhost")
+    let UrlParts { host, port, .. } = split_url(url);
+    let address = match port.unwrap_or("2379") {
+        port if !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit()) => {
+            format!("{host}:{port}")
         }
-        _ => resolvable(&format!("{address}:2379"), "localhost"),
-    }
+        rest => format!("{host}:{rest}:2379"),
+    };
+    resolvable(&address, "localhost")
 }
 
 impl Gateway {

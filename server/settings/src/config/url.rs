@@ -13,7 +13,9 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 
-use holdfast_net::runtime::address::{address_and_path, address_of, is_secure, preferred_address};
+use holdfast_net::runtime::address::{
+    UrlParts, address_of, is_secure, preferred_address, split_url,
+};
 
 /// A checked URL. Ordered as text, which is etcd's order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -29,26 +31,26 @@ impl MemberUrl {
     /// What is wrong, with the URL.
     pub fn parse(text: &str) -> Result<MemberUrl, String> {
         let text = text.trim();
-        let (scheme, rest) = text.split_once(':').ok_or_else(|| bad_scheme(text))?;
-        let scheme = scheme.to_ascii_lowercase();
-        let rest = match (scheme.as_str(), rest.strip_prefix("//")) {
-            ("http" | "https", Some(rest)) => rest,
-            ("unix" | "unixs", file) => {
-                return match file.unwrap_or(rest) {
-                    "" => Err(format!("URL has no path of a socket after its scheme: {text}")),
-                    file => Ok(MemberUrl { text: format!("{scheme}://{file}"), port: 0 }),
-                };
-            }
-            _ => return Err(bad_scheme(text)),
+        let (scheme, file) = text.split_once(':').unwrap_or_default();
+        if let scheme @ ("unix" | "unixs") = scheme.to_ascii_lowercase().as_str() {
+            return match file.strip_prefix("//").unwrap_or(file) {
+                "" => Err(format!("URL has no path of a socket after its scheme: {text}")),
+                file => Ok(MemberUrl { text: format!("{scheme}://{file}"), port: 0 }),
+            };
+        }
+        let UrlParts { scheme, host, port, path } = split_url(text);
+        if scheme != "http" && scheme != "https" {
+            return Err(format!("URL scheme must be http, https, unix, or unixs: {text}"));
+        }
+        let digits = if port == Some("") { "0" } else { port.unwrap_or_default() };
+        let fits = is_host(host) && digits.bytes().all(|byte| byte.is_ascii_digit());
+        let Some(port) = digits.parse().ok().filter(|_| fits) else {
+            return Err(format!("URL address does not have the form \"host:port\": {text}"));
         };
-        let (address, path) = address_and_path(rest);
-        let address = format!("{address}{}", if address.ends_with(':') { "0" } else { "" });
-        let port = port(&address)
-            .ok_or_else(|| format!("URL address does not have the form \"host:port\": {text}"))?;
         if !path.is_empty() {
             return Err(format!("URL must not contain a path: {text}"));
         }
-        Ok(MemberUrl { text: format!("{scheme}://{address}"), port })
+        Ok(MemberUrl { text: format!("{scheme}://{host}:{digits}"), port })
     }
 
     pub fn as_str(&self) -> &str {
@@ -143,19 +145,11 @@ pub(super) fn list(items: &[&str]) -> Result<Vec<MemberUrl>, String> {
     Ok(urls)
 }
 
-fn bad_scheme(text: &str) -> String {
-    format!("URL scheme must be http, https, unix, or unixs: {text}")
-}
-
-fn port(address: &str) -> Option<u16> {
-    let (host, port) = address.rsplit_once(':')?;
-    let literal = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
-    let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
-    let fits = match literal {
+fn is_host(host: &str) -> bool {
+    match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
         Some(literal) => literal.parse::<std::net::Ipv6Addr>().is_ok(),
-        None => host.chars().all(plain),
-    };
-    (fits && port.bytes().all(|byte| byte.is_ascii_digit())).then(|| port.parse().ok())?
+        None => host.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_')),
+    }
 }
 
 #[cfg(test)]
