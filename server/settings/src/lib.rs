@@ -8,3 +8,10 @@ pub mod config;
 pub mod disk_backend;
 pub mod go_notation;
 pub mod log_options;
+
+/// Some editors put this at the start of a file.
+pub const BYTE_ORDER_MARK: &str = "\u{feff}";
+
+pub fn without_byte_order_marks(text: &str) -> &str {
+    text.trim_start_matches(BYTE_ORDER_MARK)
+}

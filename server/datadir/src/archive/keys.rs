@@ -90,8 +90,7 @@ fn keys<K>(path: &Path, form: &str, key: impl Fn(&str) -> Option<K>) -> Result<V
     let place = holdfast_tls::secrets::file(path);
     let text = fs::read_to_string(path)
         .map_err(|error| Cause::disk(format!("cannot read {place}"), error))?;
-    // Some editors begin a file with a byte order mark.
-    let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim).zip(1..);
+    let lines = holdfast_settings::without_byte_order_marks(&text).lines().map(str::trim).zip(1..);
     let mut keys = Vec::new();
     for (line, number) in lines.filter(|(line, _)| !line.is_empty() && !line.starts_with('#')) {
         let key = key(line).ok_or_else(|| {

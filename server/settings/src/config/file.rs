@@ -109,9 +109,8 @@ fn text(bytes: io::Result<Vec<u8>>) -> Result<String, String> {
     let text = String::from_utf8(bytes);
     let text =
         text.map_err(|_| "the file is no text in UTF-8: save it in that encoding".to_owned())?;
-    // Some editors on Windows put a byte order mark first, and text from web pages can have
-    // no-break spaces.
-    Ok(text.trim_start_matches('\u{feff}').replace('\u{a0}', " "))
+    // Text from web pages can have no-break spaces.
+    Ok(crate::without_byte_order_marks(&text).replace('\u{a0}', " "))
 }
 
 /// A key in a form that is safe to show in a message. An unquoted password can become part of a

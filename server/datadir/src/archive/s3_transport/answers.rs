@@ -193,7 +193,7 @@ struct Element {
 /// The elements in the order of their end tags, so each follows its children. `None` for malformed XML.
 fn elements(body: &[u8]) -> Option<Vec<Element>> {
     // The reader's positions do not count a byte order mark.
-    let document = str::from_utf8(body).ok()?.trim_start_matches('\u{feff}');
+    let document = holdfast_settings::without_byte_order_marks(str::from_utf8(body).ok()?);
     let mark = body.len() - document.len();
     let mut reader = Reader::from_str(document);
     reader.config_mut().expand_empty_elements = true;
