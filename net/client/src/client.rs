@@ -174,7 +174,9 @@ impl Client {
 
     /// A client of members in this process. There must be at least one.
     pub fn local(members: impl IntoIterator<Item = Arc<dyn LocalMember>>) -> Client {
-        Client::of(local::options(), members.into_iter().map(Destination::Local).collect())
+        // The members check the sizes of requests.
+        let options = Options { send_max: usize::MAX, ..Options::default() };
+        Client::of(options, members.into_iter().map(Destination::Local).collect())
     }
 
     fn of(options: Options, targets: Arc<[Destination]>) -> Client {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use holdfast_core::api::auth::Secret;
 
-use crate::secure::Secure;
+use crate::secure::{ClientTls, Secure};
 
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -23,6 +23,21 @@ pub struct Options {
     /// Which endpoints use TLS, and how.
     pub secure: Secure,
     pub caller: Caller,
+}
+
+impl Default for Options {
+    /// No endpoint yet, no pings, no TLS, no user, and the size limits of etcd's client.
+    fn default() -> Options {
+        Options {
+            endpoints: Vec::new(),
+            dial_timeout: Duration::ZERO,
+            keepalive: (Duration::ZERO, Duration::ZERO),
+            send_max: SEND_MAX,
+            receive_max: RECEIVE_MAX,
+            secure: Secure::new(ClientTls::default()),
+            caller: Caller::Nobody,
+        }
+    }
 }
 
 impl Options {

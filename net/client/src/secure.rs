@@ -82,15 +82,11 @@ pub trait TlsFlags {
 pub struct Secure {
     /// The prefix of the flags' names: `dest-` for the destination of a mirror.
     side: &'static str,
-    cacert: String,
-    cert: String,
-    key: String,
+    tls: ClientTls,
     /// The name that the server's certificate must have, if it is not that of the endpoint.
     domain: Option<String>,
-    trusts_all: bool,
     /// Whether an endpoint without a scheme uses TLS (law 2).
     preferred: bool,
-    report: fn(&str),
     /// Whether no endpoint is reached through an HTTP proxy.
     is_direct: bool,
     /// The failures that were already reported to the user.
@@ -112,17 +108,13 @@ pub struct Route {
 impl Secure {
     /// Files are read only when an endpoint needs them.
     pub fn new(tls: ClientTls) -> Secure {
-        let ClientTls { cacert, cert, key, insecure_transport, skip_verify, report } = tls;
-        let given = [&cacert, &cert, &key].iter().any(|text| !text.is_empty());
+        let given = [&tls.cacert, &tls.cert, &tls.key].iter().any(|text| !text.is_empty());
+        let preferred = given || !tls.insecure_transport;
         Secure {
             side: "",
+            tls,
             domain: None,
-            cacert,
-            cert,
-            key,
-            trusts_all: skip_verify,
-            preferred: given || !insecure_transport,
-            report,
+            preferred,
             is_direct: false,
             explained: Arc::default(),
         }
@@ -187,14 +179,14 @@ impl Secure {
     pub(crate) fn report_once(&self, why: String) {
         let mut explained = self.explained.lock().unwrap_or_else(PoisonError::into_inner);
         if explained.insert(why.clone()) {
-            (self.report)(&why);
+            (self.tls.report)(&why);
         }
     }
 
     fn config(&self) -> Result<Arc<ClientConfig>, String> {
-        let Secure { side, cacert, cert, key, trusts_all, .. } = self;
-        let flag = |name: &str| format!("--{side}{name}");
-        let trust = match (trusts_all, cacert.as_str()) {
+        let ClientTls { cacert, cert, key, skip_verify, .. } = &self.tls;
+        let flag = |name: &str| format!("--{}{name}", self.side);
+        let trust = match (skip_verify, cacert.as_str()) {
             (true, _) => Trust::All,
             (false, "") => Trust::These(Trusted::by_the_system()?),
             (false, path) => Trust::File(TrustedFile::open(Path::new(path), &flag("cacert"))?),

@@ -209,6 +209,20 @@ impl Watches {
     }
 }
 
+/// Waits until a key with this prefix changes after `revision`. Returns false if the watch ends
+/// instead.
+pub async fn await_change(client: &Client, prefix: &[u8], revision: i64) -> bool {
+    let (key, range_end) = (prefix.to_vec().into(), crate::prefix_end(prefix).into());
+    let (mut watches, start_revision) = (Watches::new(client), revision + 1);
+    watches.add(pb::WatchCreateRequest { key, range_end, start_revision, ..Default::default() });
+    loop {
+        let message = watches.next().await;
+        if message.end.is_some() || !message.answer.events.is_empty() {
+            return message.end.is_none();
+        }
+    }
+}
+
 impl Stream {
     async fn open(
         client: &Client,

@@ -21,9 +21,9 @@
 use std::time::Duration;
 
 use holdfast_client::client::{Client, Failure, error_text};
-use holdfast_client::options::{Caller, Options, RECEIVE_MAX, SEND_MAX};
+use holdfast_client::options::{Caller, Options};
 use holdfast_client::secure::{ClientTls, Secure};
-use holdfast_client::watches::Watches;
+use holdfast_client::watches::await_change;
 use holdfast_client::{method, prefix_end};
 use holdfast_core::id::MemberId;
 use holdfast_core::store::Cause;
@@ -93,7 +93,9 @@ pub(crate) async fn join(
         }
         let (found, size) = (members.len(), size);
         info!(found, size, "waiting for peers from discovery service");
-        registry.wait_for_change(revision).await;
+        if !await_change(&registry.client, registry.prefix().as_bytes(), revision).await {
+            sleep(PAUSE_MIN).await;
+        }
     }
 }
 
@@ -126,10 +128,9 @@ fn options(flags: &DiscoveryService) -> Options {
         endpoints: endpoints.filter(|endpoint| !endpoint.is_empty()).collect(),
         dial_timeout: flags.dial_timeout,
         keepalive: (flags.keepalive_time, flags.keepalive_timeout),
-        send_max: SEND_MAX,
-        receive_max: RECEIVE_MAX,
         secure,
         caller,
+        ..Options::default()
     }
 }
 
@@ -230,27 +231,6 @@ impl Registry<'_> {
         let (key, value) = (self.key.clone().into(), self.own.clone().into());
         let request = pb::PutRequest { key, value, ..Default::default() };
         self.ask(&method::PUT, &request).await.map(drop)
-    }
-
-    /// Returns when the members may have changed since a revision.
-    async fn wait_for_change(&self, revision: i64) {
-        let prefix = self.prefix();
-        let mut watches = Watches::new(&self.client);
-        watches.add(pb::WatchCreateRequest {
-            range_end: prefix_end(prefix.as_bytes()).into(),
-            key: prefix.into(),
-            start_revision: revision + 1,
-            ..Default::default()
-        });
-        loop {
-            let message = watches.next().await;
-            if message.end.is_some() {
-                return sleep(PAUSE_MIN).await;
-            }
-            if !message.answer.events.is_empty() {
-                return;
-            }
-        }
     }
 
     fn prefix(&self) -> String {

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use holdfast_client::client::Client;
-use holdfast_client::options::{Caller, Options, RECEIVE_MAX, SEND_MAX};
+use holdfast_client::options::{Caller, Options};
 use holdfast_client::secure::{ClientTls, Secure};
 use holdfast_core::id::MemberId;
 use holdfast_core::store::{Cause, FaultKind};
@@ -103,16 +103,9 @@ fn client(pair: &Pair<'_>, attempt: usize) -> Result<Client, Cause> {
         }
         None => Caller::Nobody,
     };
-    let (endpoints, keepalive) = (pair.etcd.client_urls.clone(), Default::default());
-    let options = Options {
-        endpoints,
-        dial_timeout: PATIENCE,
-        keepalive,
-        send_max: SEND_MAX,
-        receive_max: RECEIVE_MAX,
-        secure,
-        caller,
-    };
+    let endpoints = pair.etcd.client_urls.clone();
+    let options =
+        Options { endpoints, dial_timeout: PATIENCE, secure, caller, ..Options::default() };
     Client::new(options).map_err(|exit| {
         FaultKind::Setting
             .because(format!("the client URLs of {:?} cannot be called: {exit:?}", pair.etcd.name))

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use holdfast_client::client::{Failure, error_text};
 use holdfast_client::keeper::{Keeper, Renewal};
-use holdfast_client::watches::Watches;
+use holdfast_client::watches::await_change;
 use holdfast_client::{method, prefix_end};
 use holdfast_net::proto::etcdserverpb as pb;
 use serde_json::{Value, json};
@@ -123,22 +123,9 @@ impl Members {
                     let pairs = answer.kvs.iter();
                     let found = pairs.filter_map(|pair| entry(&pair.value));
                     *self.known.borrow_mut() = found.collect();
-                    let mut watches = Watches::new(&by.client);
-                    watches.add(pb::WatchCreateRequest {
-                        key: request.key.clone(),
-                        range_end: request.range_end.clone(),
-                        start_revision: answer.header.map_or(0, |header| header.revision) + 1,
-                        ..Default::default()
-                    });
-                    loop {
-                        let message = watches.next().await;
-                        if message.end.is_some() {
-                            sleep(PAUSE).await;
-                            break;
-                        }
-                        if !message.answer.events.is_empty() {
-                            break;
-                        }
+                    let revision = answer.header.map_or(0, |header| header.revision);
+                    if !await_change(&by.client, &prefix, revision).await {
+                        sleep(PAUSE).await;
                     }
                 }
                 Err(failure) => {
