@@ -168,13 +168,14 @@ pub struct HttpOptions {
     /// A connection is closed after this many head timeouts without a request. It is also closed if
     /// its client reads nothing of an answer for as long.
     pub idle_head_timeouts: u32,
+    /// The timer of the head timeouts.
     pub sleep: Box<dyn Fn(Duration) -> Sleep>,
 }
 
 impl HttpOptions {
     /// The usual limits: 10 s for a head, and five minutes without a request, since scrapers come
     /// once a minute.
-    pub fn new(surface: Surface, sleep: impl Fn(Duration) -> Sleep + 'static) -> HttpOptions {
+    pub fn new(surface: Surface) -> HttpOptions {
         HttpOptions {
             surface,
             access: Access::default(),
@@ -182,7 +183,7 @@ impl HttpOptions {
             profiles: false,
             head_timeout: Duration::from_secs(10),
             idle_head_timeouts: 30,
-            sleep: Box::new(sleep),
+            sleep: Box::new(|duration| Box::pin(tokio::time::sleep(duration))),
         }
     }
 }
@@ -205,11 +206,8 @@ async fn serve<T, P>(
     P: Probe + 'static,
 {
     let activity = Rc::new(Activity::default());
-    let patience = {
-        let options = options.clone();
-        move || (options.sleep)(options.head_timeout * options.idle_head_timeouts)
-    };
-    let io = HyperConnection::new(io, &first_bytes, activity.reads.clone(), Box::new(patience));
+    let patience = options.head_timeout * options.idle_head_timeouts;
+    let io = HyperConnection::new(io, &first_bytes, activity.reads.clone(), patience);
     let (line, relaying) = (io.hang_up(), visitor.relaying);
     let upgraded: Rc<Cell<Option<Socket>>> = Rc::default();
     let service = {
@@ -256,7 +254,7 @@ async fn serve_http2_request(
     options: Rc<HttpOptions>,
 ) {
     let certified_user = incoming.certified_user.clone().filter(|name| !name.is_empty());
-    let patience = || (options.sleep)(options.head_timeout * options.idle_head_timeouts);
+    let patience = options.head_timeout * options.idle_head_timeouts;
     let visitor =
         Visitor { remote: incoming.remote, transport, certified_user, relaying: Relaying::No };
     let handler = async |mut request: Request<RequestBody>, line| {
@@ -305,11 +303,7 @@ async fn await_start(
             () = line.wait() => return Some(error(StatusCode::SERVICE_UNAVAILABLE, UNREADY)),
         }
     } else if path == "/version" && probe.versions().cluster.is_none() {
-        tokio::select! {
-            biased;
-            () = probe.until_ready() => {}
-            () = (options.sleep)(VERSION_PATIENCE) => {}
-        }
+        _ = tokio::time::timeout(VERSION_PATIENCE, probe.until_ready()).await;
     }
     None
 }
@@ -395,7 +389,7 @@ async fn answer(
             }
             _ if options.profiles && request.uri().path().starts_with(PROFILES) => {
                 cfg_select! {
-                    feature = "profiler" => { profile::answer(request, line, &*options.sleep).await }
+                    feature = "profiler" => { profile::answer(request, line).await }
                     _ => { error(StatusCode::NOT_IMPLEMENTED, "profiles need the feature `profiler`") }
                 }
             }

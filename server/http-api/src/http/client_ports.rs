@@ -29,7 +29,7 @@ use tracing::info;
 
 use crate::http::console::RELAYED;
 use crate::http::json_gateway::{Gateway, MemberServices, MemoryBudget};
-use crate::http::member_pages::{MemberHttpHandler, MemberProbe, accept_within, bind, sleep};
+use crate::http::member_pages::{MemberHttpHandler, MemberProbe, accept_within, bind};
 use crate::http::{HttpOptions, Relaying, Surface};
 
 /// The most JSON bytes per message byte. Base64 adds a third, and field names and spaces add more.
@@ -72,7 +72,7 @@ impl ClientHttp {
         }
         let HttpFlags { access, profiles, listen: urls, .. } = flags;
         let options =
-            HttpOptions { access, gateway, profiles, ..HttpOptions::new(Surface::Client, sleep) };
+            HttpOptions { access, gateway, profiles, ..HttpOptions::new(Surface::Client) };
         let handler = MemberHttpHandler::new(probe, options, tls.as_deref());
         let limit = member.limit("http", member.places.clone());
         for listener in listeners {
@@ -109,9 +109,8 @@ pub(super) fn gateway(member: &Member<TokioRuntime>) -> Gateway {
             streams: member.streams.clone(),
             options,
         },
-        room: MemoryBudget::new(limits.answer_bytes_max / ROOM_SHARE, sleep),
+        room: MemoryBudget::new(limits.answer_bytes_max / ROOM_SHARE),
         json_bytes_max: limits.message_bytes_max() * JSON_PER_MESSAGE,
-        sleep,
     }
 }
 

@@ -11,15 +11,16 @@
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use holdfast_net::grpc::http_requests::{HttpAnswer, HttpBody, HttpRequest};
 use holdfast_net::http2::{HttpFields, HttpHead};
 use http::{Method, Request, Response, StatusCode, Version};
 use hyper::body::{Body as _, Frame, Incoming, SizeHint};
+use tokio::time::timeout;
 
-use super::{Body, HangUp, Sleep, error};
+use super::{Body, HangUp, error};
 
 /// The most bytes that the connection gets at a time.
 const PIECE_BYTES: usize = 16 << 10;
@@ -78,10 +79,10 @@ impl hyper::body::Body for RequestBody {
     }
 }
 
-/// Serves one request with `handler`. `patience` starts the timeout for a client that reads nothing.
+/// Serves one request with `handler`. `patience` is the timeout for a client that reads nothing.
 pub async fn serve(
     incoming: HttpRequest,
-    patience: impl Fn() -> Sleep,
+    patience: Duration,
     handler: impl AsyncFnOnce(Request<RequestBody>, HangUp) -> Response<Body>,
 ) {
     let HttpRequest { head, body, answer, .. } = incoming;
@@ -118,22 +119,23 @@ async fn send(
     answer: HttpAnswer,
     mut response: Response<Body>,
     has_body: bool,
-    patience: impl Fn() -> Sleep,
+    patience: Duration,
 ) -> io::Result<()> {
     let head = answer.begin(response.status().as_u16(), fields(&response));
-    let writer = within(patience(), head).await??;
+    let writer = timeout(patience, head).await??;
     while has_body && let Some(line) = response.body_mut().line().await {
         for piece in line.chunks(PIECE_BYTES) {
             // Copy the piece. A shared slice would keep the whole answer in memory while the socket
             // is full.
-            within(patience(), writer.write(Bytes::copy_from_slice(piece))).await??;
+            timeout(patience, writer.write(Bytes::copy_from_slice(piece))).await??;
         }
     }
     if response.body().has_failed() {
         // Dropping the writer resets the stream.
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
-    within(patience(), writer.end()).await
+    timeout(patience, writer.end()).await?;
+    Ok(())
 }
 
 /// The headers of a response, including those that hyper adds for HTTP/1.
@@ -145,12 +147,4 @@ fn fields(response: &Response<Body>) -> HttpFields {
     fields.extend(length.map(|length| ("content-length".into(), length.to_string().into())));
     fields.push(("date".into(), httpdate::fmt_http_date(SystemTime::now()).into()));
     fields
-}
-
-async fn within<T>(limit: Sleep, work: impl Future<Output = T>) -> io::Result<T> {
-    tokio::select! {
-        biased;
-        done = work => Ok(done),
-        () = limit => Err(io::ErrorKind::TimedOut.into()),
-    }
 }

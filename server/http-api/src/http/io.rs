@@ -15,6 +15,7 @@ use std::io;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use holdfast_http::activity::Reads;
@@ -32,11 +33,9 @@ pub struct HyperConnection<T> {
     stall: WriteTimeout,
 }
 
-/// Starts the timeout for a client that reads nothing.
-pub type Patience = Box<dyn Fn() -> Sleep>;
-
 struct WriteTimeout {
-    patience: Patience,
+    /// The timeout for a client that reads nothing.
+    patience: Duration,
     since: Option<Sleep>,
     is_over: bool,
 }
@@ -54,7 +53,8 @@ impl WriteTimeout {
         }
         let WriteTimeout { patience, since, is_over } = self;
         if !*is_over {
-            ready!(since.get_or_insert_with(patience).as_mut().poll(context));
+            let timer = since.get_or_insert_with(|| Box::pin(tokio::time::sleep(*patience)));
+            ready!(timer.as_mut().poll(context));
             (*since, *is_over) = (None, true);
         }
         Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
@@ -70,7 +70,7 @@ struct Line<T> {
 
 impl<T: AsyncRead + AsyncWrite + Unpin + 'static> HyperConnection<T> {
     /// `first` holds the bytes that were already read from `io`.
-    pub fn new(io: T, first: &[u8], reads: Rc<Reads>, patience: Patience) -> HyperConnection<T> {
+    pub fn new(io: T, first: &[u8], reads: Rc<Reads>, patience: Duration) -> HyperConnection<T> {
         let line = Line { io, first: BytesMut::from(first), ended: false };
         let stall = WriteTimeout { patience, since: None, is_over: false };
         HyperConnection { line: Rc::new(RefCell::new(line)), reads, stall }
@@ -198,9 +198,8 @@ mod tests {
     #[tokio::test]
     async fn a_client_that_reads_nothing_loses_its_connection() {
         let (mut client, server) = duplex(10);
-        let patience = || -> Sleep { Box::pin(tokio::task::yield_now()) };
         let mut server =
-            TokioIo::new(HyperConnection::new(server, b"", Rc::default(), Box::new(patience)));
+            TokioIo::new(HyperConnection::new(server, b"", Rc::default(), Duration::ZERO));
         let error = server.write_all(&[7; 100]).await.expect_err("nobody reads");
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
         server.flush().await.expect("a pipe has nothing to flush");

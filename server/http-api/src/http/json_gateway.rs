@@ -25,7 +25,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_net::call::Method;
 use holdfast_net::gateway::Route;
-use holdfast_net::grpc::Sleep;
 use holdfast_net::http2;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, header, request};
 use tokio::sync::mpsc;
@@ -45,18 +44,14 @@ pub(crate) use call::MemberServices;
 pub(super) use call::{Answers, Open};
 use convert::{error_json, read};
 pub(crate) use memory_budget::{Held, MemoryBudget};
-use objects::{Object, Objects, Patience, Source};
+use objects::{Object, Objects, Source};
 pub(crate) use streaming_call::StreamingCall;
-
-/// How long a request's JSON may take to arrive.
-const PATIENCE: Duration = Duration::from_secs(60);
 
 pub struct Gateway {
     pub inside: MemberServices,
     pub room: MemoryBudget,
     /// The most bytes that the JSON of one request message may have.
     pub json_bytes_max: usize,
-    pub sleep: fn(Duration) -> Sleep,
 }
 
 impl Gateway {
@@ -87,14 +82,12 @@ impl Gateway {
             Ok(timeout) => timeout,
             Err(status) => return refusal(&status),
         };
-        let patience = Patience { sleep: self.sleep, duration: PATIENCE };
-        let objects = Objects::new(source, self.json_bytes_max, patience, self.room.clone());
+        let objects = Objects::new(source, self.json_bytes_max, self.room.clone());
         let remote = head.extensions.get::<Visitor>().and_then(|visitor| visitor.remote);
         let call = self.inside.call(route, metadata(&head.headers)).by(remote, None);
-        let sleep = self.sleep;
         let limit = async move {
             match timeout {
-                Some(timeout) => sleep(timeout).await,
+                Some(timeout) => tokio::time::sleep(timeout).await,
                 None => std::future::pending().await,
             }
         };

@@ -228,7 +228,7 @@ impl MemberHttpHandler {
         tls: Option<&Credentials>,
     ) -> Rc<MemberHttpHandler> {
         let access = Access { origins: Allowed::Unset, ..flags.access.clone() };
-        let options = HttpOptions { access, ..HttpOptions::new(Surface::Metrics, sleep) };
+        let options = HttpOptions { access, ..HttpOptions::new(Surface::Metrics) };
         MemberHttpHandler::new(probe, options, tls)
     }
 
@@ -274,10 +274,6 @@ impl HttpHandler<Socket> for MemberHttpHandler {
         let (probe, options) = (self.probe.clone(), self.options.clone());
         Box::pin(http::serve_http2_request(request, transport, probe, options))
     }
-}
-
-pub(super) fn sleep(duration: Duration) -> Sleep {
-    Box::pin(tokio::time::sleep(duration))
 }
 
 /// Listens on an address that was given in `flag`.

@@ -20,7 +20,7 @@ use http::{HeaderValue, Request, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use pprof::{ProfilerGuard, ProfilerGuardBuilder};
 
-use super::{HangUp, PLAIN, PROFILES, Query, Reply, RequestBody, Sleep, error, only_get, typed};
+use super::{HangUp, PLAIN, PROFILES, Query, Reply, RequestBody, error, only_get, typed};
 
 mod encoding;
 
@@ -53,11 +53,7 @@ const ABSENT: [(&str, &str); 7] = [
 ];
 
 /// Answers a request below [`PROFILES`].
-pub async fn answer(
-    request: Request<impl Into<RequestBody>>,
-    line: HangUp,
-    sleep: &dyn Fn(Duration) -> Sleep,
-) -> Reply {
+pub async fn answer(request: Request<impl Into<RequestBody>>, line: HangUp) -> Reply {
     let path = request.uri().path()[PROFILES.len()..].trim_start_matches('/').to_owned();
     if path == "symbol" {
         return symbols(request.map(Into::into)).await;
@@ -69,7 +65,7 @@ pub async fn answer(
         "" => typed(StatusCode::OK, "text/html; charset=utf-8", index()),
         "cmdline" => typed(StatusCode::OK, PLAIN, command_line()),
         "profile" => match seconds(&Query::parse(request.uri().query())) {
-            Ok(seconds) => profile(seconds, line, sleep).await,
+            Ok(seconds) => profile(seconds, line).await,
             Err(why) => error(StatusCode::BAD_REQUEST, &why),
         },
         other => match ABSENT.iter().find(|(name, _)| *name == other) {
@@ -124,7 +120,7 @@ impl Drop for Permit {
     }
 }
 
-async fn profile(duration: Duration, line: HangUp, sleep: &dyn Fn(Duration) -> Sleep) -> Reply {
+async fn profile(duration: Duration, line: HangUp) -> Reply {
     let Some(_turn) = Permit::take() else {
         let text = "Could not enable CPU profiling: another profile is being made";
         return error(StatusCode::INTERNAL_SERVER_ERROR, text);
@@ -138,11 +134,7 @@ async fn profile(duration: Duration, line: HangUp, sleep: &dyn Fn(Duration) -> S
             return error(StatusCode::INTERNAL_SERVER_ERROR, &text);
         }
     };
-    tokio::select! {
-        biased;
-        () = sleep(duration) => {}
-        () = line.wait() => {}
-    }
+    _ = tokio::time::timeout(duration, line.wait()).await;
     let report = aside(move || guard.report().build().map(encoding::encode));
     match report.await {
         Ok(bytes) => file(bytes),

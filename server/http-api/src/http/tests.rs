@@ -76,20 +76,13 @@ impl Services for Nobody {
 
 /// A gateway for requests that are refused before they become calls.
 fn closed_gateway() -> Rc<Gateway> {
-    fn sleep(duration: Duration) -> Sleep {
-        Box::pin(tokio::time::sleep(duration))
-    }
     let inside = MemberServices {
         services: Rc::new(RefCell::new(Nobody)),
         streams: Rc::new(Streams::new(0, 1 << 20)),
         options: GrpcOptions::new(Rc::new(RuntimeTimer(TokioRuntime::new()))),
     };
-    let room = MemoryBudget::new(1 << 20, sleep);
-    Rc::new(Gateway { inside, room, json_bytes_max: 1 << 20, sleep })
-}
-
-fn options(surface: Surface) -> HttpOptions {
-    HttpOptions::new(surface, |duration| Box::pin(tokio::time::sleep(duration)))
+    let room = MemoryBudget::new(1 << 20);
+    Rc::new(Gateway { inside, room, json_bytes_max: 1 << 20 })
 }
 
 /// Runs a test on this thread, with real time.
@@ -134,7 +127,7 @@ fn the_host_whitelist_applies_only_to_connections_without_tls() {
         [("other", false, 421), ("other", true, 200), ("db.local", false, 200)]
     {
         let access = Access { hosts: Allowed::of([host]), ..Access::default() };
-        let options = HttpOptions { access, ..options(Surface::Client) };
+        let options = HttpOptions { access, ..HttpOptions::new(Surface::Client) };
         let visitor = Visitor { transport: Transport::of(is_secure, false), ..Visitor::default() };
         let got = status_for(visitor, &Fake::default(), options, "/version");
         assert_eq!(got, status, "{host}, TLS: {is_secure}");
@@ -146,7 +139,7 @@ fn ask(fake: &Fake, surface: Surface, request: &str) -> String {
     run(async {
         let request = format!("{request} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
         let (first, rest) = request.split_at(2);
-        let mut client = connect(fake, first, options(surface));
+        let mut client = connect(fake, first, HttpOptions::new(surface));
         client.write_all(rest.as_bytes()).await.expect("the server reads");
         let mut answer = String::new();
         client.read_to_string(&mut answer).await.expect("the server closes");
@@ -173,7 +166,8 @@ fn the_gateway_refuses_a_client_whose_certificate_names_a_user() {
             (Transport::of(true, is_named), is_named.then(|| "alice".into()));
         let visitor = Visitor { transport, certified_user, ..Visitor::default() };
         let fake = Fake { auth_enabled, ..Fake::default() };
-        let options = HttpOptions { gateway: Some(closed_gateway()), ..options(Surface::Client) };
+        let options =
+            HttpOptions { gateway: Some(closed_gateway()), ..HttpOptions::new(Surface::Client) };
         status_for(visitor, &fake, options, path)
     };
     assert_eq!(status(true, true, "/v3/kv/range"), 400);
@@ -192,7 +186,8 @@ fn metrics_are_compressed_for_clients_that_accept_gzip() {
             let request = format!(
                 "GET /metrics HTTP/1.1\r\nhost: x\r\nconnection: close\r\naccept-encoding: {accepted}\r\n\r\n"
             );
-            let mut client = connect(&Fake::default(), &request, options(Surface::Metrics));
+            let mut client =
+                connect(&Fake::default(), &request, HttpOptions::new(Surface::Metrics));
             let mut answer = Vec::new();
             client.read_to_end(&mut answer).await.expect("the server closes");
             let end = answer.windows(4).position(|bytes| bytes == b"\r\n\r\n").expect("a head") + 4;
@@ -219,7 +214,7 @@ fn a_client_that_half_closes_its_connection_gets_its_answer() {
     for path in ["/version", "/health"] {
         let answer = run(async {
             let request = format!("GET {path} HTTP/1.1\r\nhost: x\r\n\r\n");
-            let mut client = connect(&Fake::default(), &request, options(Surface::Client));
+            let mut client = connect(&Fake::default(), &request, HttpOptions::new(Surface::Client));
             client.shutdown().await.expect("a pipe can be half closed");
             let mut answer = String::new();
             client.read_to_string(&mut answer).await.expect("the server closes");
@@ -377,7 +372,7 @@ fn metrics_urls_serve_only_metrics_and_health_and_client_urls_serve_them_too() {
 #[test]
 fn a_connection_serves_many_requests() {
     run(async {
-        let mut client = connect(&Fake::default(), "", options(Surface::Client));
+        let mut client = connect(&Fake::default(), "", HttpOptions::new(Surface::Client));
         for _ in 0..3 {
             client.write_all(b"GET /livez HTTP/1.1\r\nhost: x\r\n\r\n").await.expect("is read");
             let mut answer = vec![0; 4096];
@@ -395,7 +390,7 @@ fn a_request_head_that_exceeds_a_limit_is_refused() {
     let many = format!("GET /livez HTTP/1.1\r\nhost: x\r\n{}\r\n", "a: b\r\n".repeat(101));
     for request in [long, many] {
         let answer = run(async {
-            let mut client = connect(&fake, "", options(Surface::Client));
+            let mut client = connect(&fake, "", HttpOptions::new(Surface::Client));
             client.write_all(request.as_bytes()).await.expect("fits into the pipe");
             let mut answer = String::new();
             client.read_to_string(&mut answer).await.expect("the server closes");
@@ -414,7 +409,11 @@ fn periods_until_end(first: &str, idle_head_timeouts: u32) -> u32 {
         count.set(count.get() + 1);
         Box::pin(tokio::task::yield_now())
     };
-    let options = HttpOptions { idle_head_timeouts, ..HttpOptions::new(Surface::Client, sleep) };
+    let options = HttpOptions {
+        idle_head_timeouts,
+        sleep: Box::new(sleep),
+        ..HttpOptions::new(Surface::Client)
+    };
     run(async {
         let mut client = connect(&Fake::default(), first, options);
         client.read_to_end(&mut Vec::new()).await.expect("the server closes");
@@ -441,7 +440,7 @@ fn a_request_with_a_missing_or_repeated_host_header_is_refused() {
             let answer = run(async {
                 let request =
                     format!("GET /livez HTTP/{version}\r\n{hosts}connection: close\r\n\r\n");
-                let mut client = connect(&Fake::default(), &request, options(surface));
+                let mut client = connect(&Fake::default(), &request, HttpOptions::new(surface));
                 let mut answer = String::new();
                 client.read_to_string(&mut answer).await.expect("the server closes");
                 answer
@@ -454,7 +453,7 @@ fn a_request_with_a_missing_or_repeated_host_header_is_refused() {
 #[test]
 fn garbage_is_refused() {
     let answer = run(async {
-        let mut client = connect(&Fake::default(), "\u{1}\u{2}", options(Surface::Client));
+        let mut client = connect(&Fake::default(), "\u{1}\u{2}", HttpOptions::new(Surface::Client));
         client.write_all(b"\x03\x04\r\n\r\n").await.expect("is read");
         let mut answer = String::new();
         client.read_to_string(&mut answer).await.expect("the server closes");

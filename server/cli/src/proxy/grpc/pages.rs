@@ -40,7 +40,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioTimer;
 use prost::Message;
 use serde_json::json;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tonic::metadata::MetadataMap;
 
 use super::admission::is_refusal;
@@ -69,7 +69,7 @@ impl HttpHandler<Socket> for Pages {
         let (proxy, profiles) = (self.proxy.clone(), self.profiles);
         let over = Transport::of(matches!(io, MaybeTls::Tls(_)), self.demands_certificate);
         Box::pin(async move {
-            let io = HyperConnection::new(io, &first, Rc::default(), Box::new(patience));
+            let io = HyperConnection::new(io, &first, Rc::default(), PATIENCE);
             let line = io.hang_up();
             let service = service_fn(move |request: Request<Incoming>| {
                 let answer =
@@ -90,12 +90,8 @@ impl HttpHandler<Socket> for Pages {
         let (proxy, profiles) = (self.proxy.clone(), self.profiles);
         let over = Transport::of(true, self.demands_certificate);
         let handler = move |request, line| handle(proxy, profiles, over, request, line);
-        Box::pin(http2::serve(page, patience, handler))
+        Box::pin(http2::serve(page, PATIENCE, handler))
     }
-}
-
-fn patience() -> Sleep {
-    Box::pin(sleep(PATIENCE))
 }
 
 async fn handle(
@@ -109,7 +105,7 @@ async fn handle(
         return refusal;
     }
     match profiles && request.uri().path().starts_with(PROFILES) {
-        true => profile::answer(request, line, &|time| Box::pin(sleep(time))).await,
+        true => profile::answer(request, line).await,
         false => answer(&proxy, &request).await,
     }
 }

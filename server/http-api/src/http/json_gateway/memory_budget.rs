@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_core::api::rejection::Rejection;
-use holdfast_net::grpc::Sleep;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
 
@@ -24,7 +23,6 @@ const PATIENCE: Duration = Duration::from_secs(5);
 pub struct MemoryBudget {
     units: Arc<Semaphore>,
     all: u32,
-    sleep: fn(Duration) -> Sleep,
 }
 
 /// JSON that returns its memory to the budget when it has been sent.
@@ -40,9 +38,9 @@ impl AsRef<[u8]> for Held {
 }
 
 impl MemoryBudget {
-    pub fn new(bytes: usize, sleep: fn(Duration) -> Sleep) -> MemoryBudget {
+    pub fn new(bytes: usize) -> MemoryBudget {
         let all = u32::try_from(bytes / UNIT_BYTES).unwrap_or(u32::MAX).max(1);
-        MemoryBudget { units: Arc::new(Semaphore::new(all as usize)), all, sleep }
+        MemoryBudget { units: Arc::new(Semaphore::new(all as usize)), all }
     }
 
     pub(crate) fn fits(&self, bytes: usize) -> bool {
@@ -59,14 +57,9 @@ impl MemoryBudget {
             return Ok(None);
         }
         let units = u32::try_from(bytes / UNIT_BYTES).unwrap_or(u32::MAX).min(self.all);
-        tokio::select! {
-            biased;
-            taken = self.units.clone().acquire_many_owned(units) => {
-                Ok(Some(taken.expect("nobody closes it")))
-            }
-            () = (self.sleep)(PATIENCE) => {
-                Err(Status::resource_exhausted(Rejection::NoAnswerMemory.to_string()))
-            }
+        match tokio::time::timeout(PATIENCE, self.units.clone().acquire_many_owned(units)).await {
+            Ok(taken) => Ok(Some(taken.expect("nobody closes it"))),
+            Err(_) => Err(Status::resource_exhausted(Rejection::NoAnswerMemory.to_string())),
         }
     }
 }

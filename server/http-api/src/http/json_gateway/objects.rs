@@ -11,11 +11,11 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use holdfast_net::grpc::Sleep;
 use http_body_util::BodyExt;
 use hyper::body::Body;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::sync::mpsc::Receiver;
+use tokio::time::{Instant, timeout, timeout_at};
 use tonic::Status;
 
 use super::memory_budget::{MemoryBudget, SMALL_BYTES};
@@ -25,12 +25,8 @@ use crate::http::RequestBody;
 /// the answer.
 const DISCARDED_BYTES_MAX: usize = 64 << 20;
 
-#[derive(Clone, Copy)]
-pub(super) struct Patience {
-    pub sleep: fn(Duration) -> Sleep,
-    /// The time that an object may take to arrive.
-    pub duration: Duration,
-}
+/// How long an object may take to arrive.
+const PATIENCE: Duration = Duration::from_secs(60);
 
 pub(super) enum Source {
     Body(RequestBody),
@@ -61,7 +57,6 @@ pub(super) struct Objects {
     buffer: BytesMut,
     scanner: Scanner,
     bytes_max: usize,
-    patience: Patience,
     room: MemoryBudget,
     taken: Option<OwnedSemaphorePermit>,
     taken_bytes: usize,
@@ -69,18 +64,12 @@ pub(super) struct Objects {
 
 impl Objects {
     /// The objects in `source`, of at most `bytes_max` each.
-    pub(super) fn new(
-        source: Source,
-        bytes_max: usize,
-        patience: Patience,
-        room: MemoryBudget,
-    ) -> Objects {
+    pub(super) fn new(source: Source, bytes_max: usize, room: MemoryBudget) -> Objects {
         Objects {
             source,
             buffer: BytesMut::new(),
             scanner: Scanner::default(),
             bytes_max,
-            patience,
             room,
             taken: None,
             taken_bytes: SMALL_BYTES,
@@ -93,8 +82,7 @@ impl Objects {
     /// # Errors
     /// The text is no object, is too large or too slow, or the client has gone.
     pub(super) async fn next(&mut self, is_patient: bool) -> Result<Option<Object>, Status> {
-        let Patience { sleep, duration } = self.patience;
-        let mut timer = (!is_patient).then(|| sleep(duration));
+        let mut deadline = (!is_patient).then(|| Instant::now() + PATIENCE);
         loop {
             if let Some(end) = self.scanner.scan(&self.buffer)? {
                 if let (Source::Messages(messages), false) = (&mut self.source, is_patient) {
@@ -108,22 +96,14 @@ impl Objects {
                 // The buffer has only the white space between two objects.
                 self.buffer.clear();
                 self.scanner = Scanner::default();
-            } else if timer.is_none() {
-                timer = Some(sleep(duration));
+            } else if deadline.is_none() {
+                deadline = Some(Instant::now() + PATIENCE);
             }
             self.make_room().await?;
-            let late = async {
-                match &mut timer {
-                    Some(timer) => timer.await,
-                    None => std::future::pending().await,
-                }
-            };
-            let bytes = tokio::select! {
-                biased;
-                bytes = self.source.next() => bytes,
-                () = late => {
-                    return Err(Status::deadline_exceeded("the request has not arrived in time"));
-                }
+            let late = |_| Status::deadline_exceeded("the request has not arrived in time");
+            let bytes = match deadline {
+                Some(deadline) => timeout_at(deadline, self.source.next()).await.map_err(late)?,
+                None => self.source.next().await,
             };
             match bytes {
                 Some(Ok(bytes)) => self.buffer.extend_from_slice(&bytes),
@@ -183,11 +163,7 @@ impl Objects {
                 }
             }
         };
-        tokio::select! {
-            biased;
-            () = read => {}
-            () = (self.patience.sleep)(self.patience.duration) => {}
-        }
+        _ = timeout(PATIENCE, read).await;
     }
 }
 
