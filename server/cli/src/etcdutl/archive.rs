@@ -19,12 +19,11 @@ use holdfast_core::store::View;
 use holdfast_datadir::archive::keys::OTHER_KEYS;
 use holdfast_datadir::restore::archived::{Archived, RestoredState};
 use holdfast_etcdfile::State;
+use holdfast_host::start::supervisor;
 use holdfast_member::backup::state;
 use holdfast_member::restore::replay::Until;
 use holdfast_tls::secrets::hidden;
 use serde_json::{Value, json};
-use tokio::runtime::Builder;
-use tokio::signal::unix::{SignalKind, signal};
 
 use super::Failure;
 use super::line::Line;
@@ -200,18 +199,7 @@ static IS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
 /// Removes the copies at Ctrl-C or SIGTERM, because they may have gigabytes. Then ends the process.
 fn remove_when_interrupted(folder: &Path) {
-    let Ok(runtime) = Builder::new_current_thread().enable_all().build() else { return };
-    let number = runtime.block_on(async {
-        let (interrupt, terminate) = (SignalKind::interrupt(), SignalKind::terminate());
-        let (Ok(mut interrupts), Ok(mut terminations)) = (signal(interrupt), signal(terminate))
-        else {
-            return std::future::pending().await;
-        };
-        tokio::select! {
-            _ = interrupts.recv() => interrupt.as_raw_value(),
-            _ = terminations.recv() => terminate.as_raw_value(),
-        }
-    });
+    let Ok(number) = supervisor::run(async |mut signals| Ok(signals.next().await)) else { return };
     IS_INTERRUPTED.store(true, Ordering::Release);
     // The other thread may add a file meanwhile, so one attempt may not be enough.
     let is_removed = || fs::remove_dir_all(folder).is_ok() || !folder.exists();

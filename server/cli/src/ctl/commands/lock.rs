@@ -28,10 +28,10 @@ use holdfast_client::keeper::{Keeper, Renewal};
 use holdfast_client::lock_queue::{Place, WaitError, oldest};
 use holdfast_client::method;
 use holdfast_client::watches::Watches;
+use holdfast_host::start::supervisor::Signals;
 use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_net::proto::mvccpb::KeyValue;
 use holdfast_net::proto::mvccpb::event::EventType;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, timeout};
 
 use crate::ctl::client::Client;
@@ -65,12 +65,12 @@ pub async fn lock(mut session: Session) -> Result<(), Exit> {
         can_show_keys(&client)?;
     }
     let client = connected(&client).await?;
-    let mut signals = Signals::listen()?;
+    let mut signals = signals()?;
     let ttl = if ttl > 0 { ttl } else { SESSION_TTL };
-    let mut lease = signals.cancel(Lease::grant(&client, ttl)).await?;
+    let mut lease = cancel(&mut signals, Lease::grant(&client, ttl)).await?;
     let held = async {
         let first = first_in_line(&client, &name, lease.id, b"");
-        let (place, revision) = lease.during(EXPIRED, signals.cancel(first)).await?;
+        let (place, revision) = lease.during(EXPIRED, cancel(&mut signals, first)).await?;
         if command.is_empty() {
             let shown =
                 show_until_signal(&client, &place, ["lock lost on init", EXPIRED], &mut signals);
@@ -88,20 +88,20 @@ pub async fn elect(mut session: Session) -> Result<(), Exit> {
     let client = Client::of(&mut session).await?;
     can_show_keys(&client)?;
     let client = connected(&client).await?;
-    let mut signals = Signals::listen()?;
+    let mut signals = signals()?;
     let Some(value) = proposal else {
         let mut observer = Observer { client, line: [&name[..], b"/"].concat(), shown: 0 };
         return tokio::select! {
             biased;
             result = observer.run() => result,
-            () = signals.next() => Ok(()),
+            _ = signals.next() => Ok(()),
         };
     };
-    let mut lease = signals.cancel(Lease::grant(&client, SESSION_TTL)).await?;
+    let mut lease = cancel(&mut signals, Lease::grant(&client, SESSION_TTL)).await?;
     let id = lease.id;
     let led = async {
         let first = first_in_line(&client, &name, id, &value);
-        let (place, _) = signals.cancel(first).await?;
+        let (place, _) = cancel(&mut signals, first).await?;
         show_until_signal(&client, &place, ["elect: lost on init", ELECT_EXPIRED], &mut signals)
             .await
     };
@@ -275,7 +275,7 @@ impl Lease {
             }
         };
         // Listens anew, so that only a signal from now on cancels the revocation.
-        Signals::listen()?.cancel(revoked).await
+        cancel(&mut signals()?, revoked).await
     }
 }
 
@@ -294,7 +294,7 @@ async fn show_until_signal(
     client.settings.printer.show(&Answer::Get(answer))?;
     tokio::select! {
         biased;
-        () = signals.next() => Ok(()),
+        _ = signals.next() => Ok(()),
         () = place.deleted() => Err(Exit::error(deleted)),
     }
 }
@@ -331,34 +331,20 @@ async fn run(
     guard.outcome().await.and(Err(Exit::silent(Exit::ERROR)))
 }
 
-/// The signals that ask the program to end. A signal that comes while nothing waits for it is kept.
-struct Signals {
-    interrupt: Signal,
-    terminate: Signal,
+/// Listens for the signals that ask the program to end. A signal that comes while nothing waits for
+/// it is kept.
+fn signals() -> Result<Signals, Exit> {
+    Signals::listen().map_err(|why| Exit::error(format!("listening for signals: {}", why.cause)))
 }
 
-impl Signals {
-    fn listen() -> Result<Signals, Exit> {
-        let broken = |cause| Exit::error(format!("listening for signals: {cause}"));
-        let interrupt = signal(SignalKind::interrupt()).map_err(broken)?;
-        let terminate = signal(SignalKind::terminate()).map_err(broken)?;
-        Ok(Signals { interrupt, terminate })
-    }
-
-    async fn next(&mut self) {
-        tokio::select! {
-            biased;
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
-        }
-    }
-
-    /// Waits for a result, but returns an error if a signal arrives first (law 4).
-    async fn cancel<T>(&mut self, wait: impl Future<Output = Result<T, Exit>>) -> Result<T, Exit> {
-        tokio::select! {
-            biased;
-            result = wait => result,
-            () = self.next() => Err(Exit::error("context canceled")),
-        }
+/// Waits for a result, but returns an error if a signal arrives first (law 4).
+async fn cancel<T>(
+    signals: &mut Signals,
+    wait: impl Future<Output = Result<T, Exit>>,
+) -> Result<T, Exit> {
+    tokio::select! {
+        biased;
+        result = wait => result,
+        _ = signals.next() => Err(Exit::error("context canceled")),
     }
 }
