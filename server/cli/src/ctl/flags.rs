@@ -105,14 +105,13 @@ impl Flag {
         }
     }
 
-    fn zero(&self) -> Value {
-        match self.kind {
-            Kind::Switch => Value::Switch(false),
-            Kind::Number => Value::Number(0),
-            Kind::Count => Value::Count(0),
-            Kind::Span => Value::Span(Duration::ZERO),
-            Kind::Text | Kind::Decimal => Value::Text { bytes: Vec::new(), shown: String::new() },
-            Kind::List => Value::List(Vec::new()),
+    /// The default, as it would be typed.
+    pub(crate) fn default_text(&self) -> &'static str {
+        match (self.kind, self.default) {
+            (Kind::Switch, "") => "false",
+            (Kind::Number | Kind::Count, "") => "0",
+            (Kind::Span, "") => "0s",
+            (_, given) => given,
         }
     }
 }
@@ -186,13 +185,8 @@ impl Flags {
     pub fn new(mut vocabulary: Vec<Flag>) -> Flags {
         vocabulary.push(HELP);
         let values = vocabulary.iter().map(|flag| {
-            let value = match flag.default {
-                "" => flag.zero(),
-                text => {
-                    flag.parse(text.as_bytes()).expect("the defaults are constants of their kind")
-                }
-            };
-            (flag.name, value)
+            let value = flag.parse(flag.default_text().as_bytes());
+            (flag.name, value.expect("the defaults are constants of their kind"))
         });
         Flags { values: values.collect(), vocabulary, changed: BTreeSet::new() }
     }

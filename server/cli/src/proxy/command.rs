@@ -11,7 +11,7 @@ use std::os::unix::ffi::OsStringExt;
 
 use holdfast_settings::log_options::{Format, Level, LogOptions, Output};
 
-use crate::ctl::flags::{Flag, FlagError, Flags, Kind};
+use crate::ctl::flags::{Flag, FlagError, Flags};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Proxy {
@@ -107,12 +107,7 @@ fn help(proxy: Proxy) -> String {
         proxy.name()
     );
     for flag in proxy.flags() {
-        let default = match (flag.kind, flag.default) {
-            (Kind::Switch, "") => "false",
-            (Kind::Number, "") => "0",
-            (Kind::Span, "") => "0s",
-            (_, given) => given,
-        };
+        let default = flag.default_text();
         text.push_str(&format!("  --{} '{default}'\n    {}\n", flag.name, flag.help));
     }
     text
