@@ -26,6 +26,7 @@ pub mod settings;
 
 use std::ffi::{OsStr, OsString};
 use std::io::Write;
+use std::ops::RangeBounds;
 use std::os::unix::ffi::OsStringExt;
 
 use holdfast_client::API_VERSION;
@@ -82,6 +83,17 @@ impl Session {
     pub fn operands(&self) -> &[Vec<u8>] {
         &self.invocation.operands.all
     }
+
+    /// Checks the number of operands. `sentence` is etcdctl's error for a wrong one.
+    fn require(&self, count: impl RangeBounds<usize>, sentence: &str) -> Result<(), Exit> {
+        if count.contains(&self.operands().len()) { Ok(()) } else { Err(Exit::bad_args(sentence)) }
+    }
+}
+
+/// The only operand, as text. `needs` is etcdctl's error for another number of operands.
+fn only_operand(operands: &[Vec<u8>], needs: &str) -> Result<String, Exit> {
+    let [operand] = operands else { return Err(Exit::bad_args(needs)) };
+    Ok(String::from_utf8_lossy(operand).into_owned())
 }
 
 fn perform(session: Session) -> Result<(), Exit> {
@@ -154,7 +166,22 @@ async fn perform_async(session: Session) -> Result<(), Exit> {
         Action::Lock => lock::lock(session).await,
         Action::Elect => lock::elect(session).await,
         Action::MemberList => cluster::members(session).await,
-        Action::Auth(verb) => auth::run(session, verb).await,
+        Action::AuthEnable => auth::enable(session).await,
+        Action::AuthDisable => auth::disable(session).await,
+        Action::AuthStatus => auth::status(session).await,
+        Action::UserAdd => auth::user_add(session).await,
+        Action::UserDelete => auth::user_delete(session).await,
+        Action::UserGet => auth::user_get(session).await,
+        Action::UserList => auth::user_list(session).await,
+        Action::UserPasswd => auth::user_passwd(session).await,
+        Action::UserGrantRole => auth::user_grant_role(session).await,
+        Action::UserRevokeRole => auth::user_revoke_role(session).await,
+        Action::RoleAdd => auth::role_add(session).await,
+        Action::RoleDelete => auth::role_delete(session).await,
+        Action::RoleGet => auth::role_get(session).await,
+        Action::RoleList => auth::role_list(session).await,
+        Action::RoleGrantPermission => auth::role_grant_permission(session).await,
+        Action::RoleRevokePermission => auth::role_revoke_permission(session).await,
         Action::MemberAdd => member::add(session).await,
         Action::MemberRemove => member::remove(session).await,
         Action::MemberUpdate => member::update(session).await,

@@ -17,7 +17,6 @@ use holdfast_etcd_peer::steps::Program;
 use holdfast_net::proto::etcdserverpb::downgrade_request::DowngradeAction;
 use holdfast_settings::config::nearest;
 
-use super::commands::auth::Verb;
 use super::flags::{Flag, FlagError, Flags, Operands, first_word};
 pub(crate) use help::unknown_topic;
 pub use help::{options, page, usage};
@@ -54,7 +53,22 @@ pub enum Action {
     /// Campaigns in an election, or observes it.
     Elect,
     MemberList,
-    Auth(Verb),
+    AuthEnable,
+    AuthDisable,
+    AuthStatus,
+    UserAdd,
+    UserDelete,
+    UserGet,
+    UserList,
+    UserPasswd,
+    UserGrantRole,
+    UserRevokeRole,
+    RoleAdd,
+    RoleDelete,
+    RoleGet,
+    RoleList,
+    RoleGrantPermission,
+    RoleRevokePermission,
     MemberAdd,
     MemberRemove,
     MemberUpdate,

@@ -9,7 +9,6 @@ use holdfast_etcd_peer::steps::Program;
 use holdfast_net::proto::etcdserverpb::downgrade_request::DowngradeAction;
 
 use super::{Action, Command, NAME, group, leaf};
-use crate::ctl::commands::auth::Verb;
 use crate::ctl::flags::{Flag, Flags, Kind};
 
 /// The flags that a line of input may have in an interactive watch.
@@ -382,9 +381,9 @@ const MEMBER: &[Command] = &[
 ];
 
 const AUTH: &[Command] = &[
-    leaf("disable", "", "Switches authentication off", NONE, Action::Auth(Verb::Disable)),
-    leaf("enable", "", "Switches authentication on", NONE, Action::Auth(Verb::Enable)),
-    leaf("status", "", "Tells whether it is on", NONE, Action::Auth(Verb::Status)),
+    leaf("disable", "", "Switches authentication off", NONE, Action::AuthDisable),
+    leaf("enable", "", "Switches authentication on", NONE, Action::AuthEnable),
+    leaf("status", "", "Tells whether it is on", NONE, Action::AuthStatus),
 ];
 
 const USER: &[Command] = &[
@@ -393,58 +392,52 @@ const USER: &[Command] = &[
         "<user name or user:password> [options]",
         "Makes a user",
         USER_ADD_FLAGS,
-        Action::Auth(Verb::UserAdd),
+        Action::UserAdd,
     ),
-    leaf("delete", "<user name>", "Removes a user", NONE, Action::Auth(Verb::UserDelete)),
-    leaf(
-        "get",
-        "<user name> [options]",
-        "Shows a user's roles",
-        USER_GET_FLAGS,
-        Action::Auth(Verb::UserGet),
-    ),
+    leaf("delete", "<user name>", "Removes a user", NONE, Action::UserDelete),
+    leaf("get", "<user name> [options]", "Shows a user's roles", USER_GET_FLAGS, Action::UserGet),
     leaf(
         "grant-role",
         "<user name> <role name>",
         "Gives a user a role",
         NONE,
-        Action::Auth(Verb::UserGrantRole),
+        Action::UserGrantRole,
     ),
-    leaf("list", "", "Shows all users", NONE, Action::Auth(Verb::UserList)),
+    leaf("list", "", "Shows all users", NONE, Action::UserList),
     leaf(
         "passwd",
         "<user name> [options]",
         "Changes a user's password",
         PASSWD_FLAGS,
-        Action::Auth(Verb::UserPasswd),
+        Action::UserPasswd,
     ),
     leaf(
         "revoke-role",
         "<user name> <role name>",
         "Takes a role from a user",
         NONE,
-        Action::Auth(Verb::UserRevokeRole),
+        Action::UserRevokeRole,
     ),
 ];
 
 const ROLE: &[Command] = &[
-    leaf("add", "<role name>", "Makes a role", NONE, Action::Auth(Verb::RoleAdd)),
-    leaf("delete", "<role name>", "Removes a role", NONE, Action::Auth(Verb::RoleDelete)),
-    leaf("get", "<role name>", "Shows what a role may do", NONE, Action::Auth(Verb::RoleGet)),
+    leaf("add", "<role name>", "Makes a role", NONE, Action::RoleAdd),
+    leaf("delete", "<role name>", "Removes a role", NONE, Action::RoleDelete),
+    leaf("get", "<role name>", "Shows what a role may do", NONE, Action::RoleGet),
     leaf(
         "grant-permission",
         "[options] <role name> <permission type> <key> [endkey]",
         "Lets a role read or write keys",
         PERMISSION_FLAGS,
-        Action::Auth(Verb::RoleGrantPermission),
+        Action::RoleGrantPermission,
     ),
-    leaf("list", "", "Shows all roles", NONE, Action::Auth(Verb::RoleList)),
+    leaf("list", "", "Shows all roles", NONE, Action::RoleList),
     leaf(
         "revoke-permission",
         "<role name> <key> [endkey]",
         "Takes keys from a role",
         PERMISSION_FLAGS,
-        Action::Auth(Verb::RoleRevokePermission),
+        Action::RoleRevokePermission,
     ),
 ];
 

@@ -19,83 +19,9 @@ use crate::ctl::client::Client;
 use crate::ctl::print::Answer;
 use crate::ctl::{Session, complain};
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verb {
-    Enable,
-    Disable,
-    Status,
-    UserAdd,
-    UserDelete,
-    UserGet,
-    UserList,
-    UserPasswd,
-    UserGrantRole,
-    UserRevokeRole,
-    RoleAdd,
-    RoleDelete,
-    RoleGet,
-    RoleList,
-    RoleGrantPermission,
-    RoleRevokePermission,
-}
-
-pub(crate) async fn run(session: Session, verb: Verb) -> Result<(), Exit> {
-    check(verb, session.operands().len())?;
-    match verb {
-        Verb::Enable => enable(session).await,
-        Verb::Disable => disable(session).await,
-        Verb::Status => status(session).await,
-        Verb::UserAdd => user_add(session).await,
-        Verb::UserDelete => user_delete(session).await,
-        Verb::UserGet => user_get(session).await,
-        Verb::UserList => user_list(session).await,
-        Verb::UserPasswd => user_passwd(session).await,
-        Verb::UserGrantRole => user_grant_role(session).await,
-        Verb::UserRevokeRole => user_revoke_role(session).await,
-        Verb::RoleAdd => role_add(session).await,
-        Verb::RoleDelete => role_delete(session).await,
-        Verb::RoleGet => role_get(session).await,
-        Verb::RoleList => role_list(session).await,
-        Verb::RoleGrantPermission => role_grant_permission(session).await,
-        Verb::RoleRevokePermission => role_revoke_permission(session).await,
-    }
-}
-
-/// Checks the number of operands. The errors are etcdctl's.
-fn check(verb: Verb, count: usize) -> Result<(), Exit> {
-    let (fits, sentence) = match verb {
-        Verb::Enable => (count == 0, "auth enable command does not accept any arguments"),
-        Verb::Disable => (count == 0, "auth disable command does not accept any arguments"),
-        Verb::Status => (count == 0, "auth status command does not accept any arguments"),
-        Verb::UserAdd => (count == 1, "user add command requires user name as its argument"),
-        Verb::UserDelete => (count == 1, "user delete command requires user name as its argument"),
-        Verb::UserGet => (count == 1, "user get command requires user name as its argument"),
-        Verb::UserList => (count == 0, "user list command requires no arguments"),
-        Verb::UserPasswd => (count == 1, "user passwd command requires user name as its argument"),
-        Verb::UserGrantRole => {
-            (count == 2, "user grant command requires user name and role name as its argument")
-        }
-        Verb::UserRevokeRole => {
-            (count == 2, "user revoke-role requires user name and role name as its argument")
-        }
-        Verb::RoleAdd => (count == 1, "role add command requires role name as its argument"),
-        Verb::RoleDelete => (count == 1, "role delete command requires role name as its argument"),
-        Verb::RoleGet => (count == 1, "role get command requires role name as its argument"),
-        Verb::RoleList => (count == 0, "role list command requires no arguments"),
-        Verb::RoleGrantPermission => (
-            count >= 3,
-            "role grant command requires role name, permission type, and key [endkey] as its argument",
-        ),
-        Verb::RoleRevokePermission => (
-            count >= 2,
-            "role revoke-permission command requires role name and key [endkey] as its argument",
-        ),
-    };
-    if fits { Ok(()) } else { Err(Exit::bad_args(sentence)) }
-}
-
 /// Enables authentication. If only the role root is missing, creates it and grants it.
-async fn enable(mut session: Session) -> Result<(), Exit> {
+pub(crate) async fn enable(mut session: Session) -> Result<(), Exit> {
+    session.require(0..=0, "auth enable command does not accept any arguments")?;
     let client = Client::of(&mut session).await?;
     while let Err(failure) = client.ask(&method::AUTH_ENABLE, &pb::AuthEnableRequest {}).await {
         if !failure.is(Rejection::RootRoleNotExist) {
@@ -109,13 +35,15 @@ async fn enable(mut session: Session) -> Result<(), Exit> {
     crate::ctl::say(b"Authentication Enabled\n")
 }
 
-async fn disable(mut session: Session) -> Result<(), Exit> {
+pub(crate) async fn disable(mut session: Session) -> Result<(), Exit> {
+    session.require(0..=0, "auth disable command does not accept any arguments")?;
     let client = Client::of(&mut session).await?;
     client.ask(&method::AUTH_DISABLE, &pb::AuthDisableRequest {}).await?;
     crate::ctl::say(b"Authentication Disabled\n")
 }
 
-async fn status(mut session: Session) -> Result<(), Exit> {
+pub(crate) async fn status(mut session: Session) -> Result<(), Exit> {
+    session.require(0..=0, "auth status command does not accept any arguments")?;
     let client = Client::of(&mut session).await?;
     client.perform(&method::AUTH_STATUS, &pb::AuthStatusRequest {}, Answer::AuthStatus).await
 }
@@ -130,11 +58,12 @@ async fn prepare<const N: usize>(session: &mut Session) -> Result<(Client, [Stri
     Ok((client, words))
 }
 
-fn done(line: &str, header: Option<pb::ResponseHeader>) -> Answer {
-    Answer::Done(line.as_bytes().to_vec(), header)
+fn done(line: impl AsRef<[u8]>, header: Option<pb::ResponseHeader>) -> Answer {
+    Answer::Done(line.as_ref().to_vec(), header)
 }
 
-async fn user_add(mut session: Session) -> Result<(), Exit> {
+pub(crate) async fn user_add(mut session: Session) -> Result<(), Exit> {
+    session.require(1..=1, "user add command requires user name as its argument")?;
     let (name, password) = new_user(&session)?;
     let client = Client::of(&mut session).await?;
     let no_password = session.invocation.flags.switch("no-password");
@@ -145,18 +74,19 @@ async fn user_add(mut session: Session) -> Result<(), Exit> {
         hashed_password: String::new(),
     };
     let line = format!("User {} created", request.name);
-    let shown = |answer: pb::AuthUserAddResponse| done(&line, answer.header);
-    client.perform(&method::USER_ADD, &request, shown).await
+    client.perform(&method::USER_ADD, &request, |it| done(&line, it.header)).await
 }
 
-async fn user_delete(mut session: Session) -> Result<(), Exit> {
+pub(crate) async fn user_delete(mut session: Session) -> Result<(), Exit> {
+    session.require(1..=1, "user delete command requires user name as its argument")?;
     let (client, [name]) = prepare(&mut session).await?;
     let line = format!("User {name} deleted");
     let shown = |answer: pb::AuthUserDeleteResponse| done(&line, answer.header);
     client.perform(&method::USER_DELETE, &pb::AuthUserDeleteRequest { name }, shown).await
 }
 
-async fn user_get(mut session: Session) -> Result<(), Exit> {
+pub(crate) async fn user_get(mut session: Session) -> Result<(), Exit> {
+    session.require(1..=1, "user get command requires user name as its argument")?;
     let detail = session.invocation.flags.switch("detail");
     let (client, [name]) = prepare(&mut session).await?;
     let request = pb::AuthUserGetRequest { name: name.clone() };
@@ -176,82 +106,93 @@ async fn user_get(mut session: Session) -> Result<(), Exit> {
     Ok(())
 }
 
-async fn user_list(mut session: Session) -> Result<(), Exit> {
+pub(crate) async fn user_list(mut session: Session) -> Result<(), Exit> {
+    session.require(0..=0, "user list command requires no arguments")?;
     let request = pb::AuthUserListRequest {};
     Client::of(&mut session).await?.perform(&method::USER_LIST, &request, Answer::Users).await
 }
 
-async fn user_passwd(mut session: Session) -> Result<(), Exit> {
+pub(crate) async fn user_passwd(mut session: Session) -> Result<(), Exit> {
+    session.require(1..=1, "user passwd command requires user name as its argument")?;
     let password = new_password(&session, &session.operands()[0])?;
     let (client, [name]) = prepare(&mut session).await?;
     let (password, hashed_password) = (text(&password)?, String::new());
     let request = pb::AuthUserChangePasswordRequest { name, password, hashed_password };
-    let shown =
-        |answer: pb::AuthUserChangePasswordResponse| done("Password updated", answer.header);
-    client.perform(&method::USER_CHANGE_PASSWORD, &request, shown).await
+    let line = "Password updated";
+    client.perform(&method::USER_CHANGE_PASSWORD, &request, |it| done(line, it.header)).await
 }
 
-async fn user_grant_role(mut session: Session) -> Result<(), Exit> {
+pub(crate) async fn user_grant_role(mut session: Session) -> Result<(), Exit> {
+    session
+        .require(2..=2, "user grant command requires user name and role name as its argument")?;
     let (client, [user, role]) = prepare(&mut session).await?;
     let line = format!("Role {role} is granted to user {user}");
-    let shown = |answer: pb::AuthUserGrantRoleResponse| done(&line, answer.header);
     let request = pb::AuthUserGrantRoleRequest { user, role };
-    client.perform(&method::USER_GRANT_ROLE, &request, shown).await
+    client.perform(&method::USER_GRANT_ROLE, &request, |it| done(&line, it.header)).await
 }
 
-async fn user_revoke_role(mut session: Session) -> Result<(), Exit> {
+pub(crate) async fn user_revoke_role(mut session: Session) -> Result<(), Exit> {
+    session.require(2..=2, "user revoke-role requires user name and role name as its argument")?;
     let (client, [name, role]) = prepare(&mut session).await?;
     let line = format!("Role {role} is revoked from user {name}");
-    let shown = |answer: pb::AuthUserRevokeRoleResponse| done(&line, answer.header);
     let request = pb::AuthUserRevokeRoleRequest { name, role };
-    client.perform(&method::USER_REVOKE_ROLE, &request, shown).await
+    client.perform(&method::USER_REVOKE_ROLE, &request, |it| done(&line, it.header)).await
 }
 
-async fn role_add(mut session: Session) -> Result<(), Exit> {
+pub(crate) async fn role_add(mut session: Session) -> Result<(), Exit> {
+    session.require(1..=1, "role add command requires role name as its argument")?;
     let (client, [name]) = prepare(&mut session).await?;
     let line = format!("Role {name} created");
     let shown = |answer: pb::AuthRoleAddResponse| done(&line, answer.header);
     client.perform(&method::ROLE_ADD, &pb::AuthRoleAddRequest { name }, shown).await
 }
 
-async fn role_delete(mut session: Session) -> Result<(), Exit> {
+pub(crate) async fn role_delete(mut session: Session) -> Result<(), Exit> {
+    session.require(1..=1, "role delete command requires role name as its argument")?;
     let (client, [role]) = prepare(&mut session).await?;
     let line = format!("Role {role} deleted");
     let shown = |answer: pb::AuthRoleDeleteResponse| done(&line, answer.header);
     client.perform(&method::ROLE_DELETE, &pb::AuthRoleDeleteRequest { role }, shown).await
 }
 
-async fn role_get(mut session: Session) -> Result<(), Exit> {
+pub(crate) async fn role_get(mut session: Session) -> Result<(), Exit> {
+    session.require(1..=1, "role get command requires role name as its argument")?;
     let (client, [role]) = prepare(&mut session).await?;
     let request = pb::AuthRoleGetRequest { role: role.clone() };
     client.perform(&method::ROLE_GET, &request, |answer| Answer::Role(role.clone(), answer)).await
 }
 
-async fn role_list(mut session: Session) -> Result<(), Exit> {
+pub(crate) async fn role_list(mut session: Session) -> Result<(), Exit> {
+    session.require(0..=0, "role list command requires no arguments")?;
     let request = pb::AuthRoleListRequest {};
     Client::of(&mut session).await?.perform(&method::ROLE_LIST, &request, Answer::Roles).await
 }
 
-async fn role_grant_permission(mut session: Session) -> Result<(), Exit> {
+pub(crate) async fn role_grant_permission(mut session: Session) -> Result<(), Exit> {
+    session.require(
+        3..,
+        "role grant command requires role name, permission type, and key [endkey] as its argument",
+    )?;
     let perm_type = permission_type(&String::from_utf8_lossy(&session.operands()[1]))?;
     let (key, range_end) = permission_range(&session, &session.operands()[2..])?;
     let (client, [name]) = prepare(&mut session).await?;
     let line = format!("Role {name} updated");
     let perm = authpb::Permission { perm_type, key: key.into(), range_end: range_end.into() };
     let request = pb::AuthRoleGrantPermissionRequest { name, perm: Some(perm) };
-    let shown = |answer: pb::AuthRoleGrantPermissionResponse| done(&line, answer.header);
-    client.perform(&method::ROLE_GRANT_PERMISSION, &request, shown).await
+    client.perform(&method::ROLE_GRANT_PERMISSION, &request, |it| done(&line, it.header)).await
 }
 
-async fn role_revoke_permission(mut session: Session) -> Result<(), Exit> {
+pub(crate) async fn role_revoke_permission(mut session: Session) -> Result<(), Exit> {
+    session.require(
+        2..,
+        "role revoke-permission command requires role name and key [endkey] as its argument",
+    )?;
     let (key, range_end) = permission_range(&session, &session.operands()[1..])?;
     let (client, [role]) = prepare(&mut session).await?;
     let line = revoked(&role, &session.operands()[1], &range_end);
     let request =
         pb::AuthRoleRevokePermissionRequest { role, key: key.into(), range_end: range_end.into() };
-    let shown =
-        |answer: pb::AuthRoleRevokePermissionResponse| Answer::Done(line.clone(), answer.header);
-    client.perform(&method::ROLE_REVOKE_PERMISSION, &request, shown).await
+    client.perform(&method::ROLE_REVOKE_PERMISSION, &request, |it| done(&line, it.header)).await
 }
 
 fn revoked(role: &str, key: &[u8], end: &[u8]) -> Vec<u8> {

@@ -24,7 +24,7 @@ use crate::ctl::flags::Flags;
 use crate::ctl::print::kubernetes::Decoding;
 use crate::ctl::print::{Answer, Format};
 use crate::ctl::settings::Settings;
-use crate::ctl::{Session, complain};
+use crate::ctl::{Session, complain, only_operand};
 
 pub async fn get(mut session: Session) -> Result<(), Exit> {
     let request = range_request(&session.invocation.flags, session.operands())?;
@@ -245,11 +245,8 @@ pub(crate) fn compaction_request(
     flags: &Flags,
     operands: &[Vec<u8>],
 ) -> Result<pb::CompactionRequest, Exit> {
-    let [revision] = operands else {
-        return Err(Exit::bad_args("compaction command needs 1 argument"));
-    };
-    let revision =
-        go_notation::parse_int(&String::from_utf8_lossy(revision), 10).map_err(Exit::error)?;
+    let revision = only_operand(operands, "compaction command needs 1 argument")?;
+    let revision = go_notation::parse_int(&revision, 10).map_err(Exit::error)?;
     Ok(pb::CompactionRequest { revision, physical: flags.switch("physical") })
 }
 

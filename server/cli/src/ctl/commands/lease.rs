@@ -11,9 +11,9 @@ use holdfast_client::{keeper, method};
 use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_settings::go_notation;
 
-use crate::ctl::Session;
 use crate::ctl::client::Client;
 use crate::ctl::print::{Answer, Format, simple};
+use crate::ctl::{Session, only_operand};
 
 pub async fn grant(mut session: Session) -> Result<(), Exit> {
     let ttl = grant_ttl(session.operands())?;
@@ -28,11 +28,8 @@ pub async fn grant(mut session: Session) -> Result<(), Exit> {
 }
 
 pub fn grant_ttl(operands: &[Vec<u8>]) -> Result<i64, Exit> {
-    let [ttl] = operands else {
-        return Err(Exit::bad_args("lease grant command needs TTL argument"));
-    };
-    go_notation::parse_int(&String::from_utf8_lossy(ttl), 10)
-        .map_err(|reason| Exit::bad_args(format!("bad TTL ({reason})")))
+    let ttl = only_operand(operands, "lease grant command needs TTL argument")?;
+    go_notation::parse_int(&ttl, 10).map_err(|reason| Exit::bad_args(format!("bad TTL ({reason})")))
 }
 
 pub async fn revoke(mut session: Session) -> Result<(), Exit> {
@@ -73,8 +70,7 @@ fn disconnected(exit: Exit) -> Exit {
 
 /// Parses the only operand as a lease id. `needs` is the error if there is not exactly one.
 pub fn lease_id(operands: &[Vec<u8>], needs: &str) -> Result<i64, Exit> {
-    let [id] = operands else { return Err(Exit::bad_args(needs)) };
-    go_notation::parse_int(&String::from_utf8_lossy(id), 16).map_err(|reason| {
+    go_notation::parse_int(&only_operand(operands, needs)?, 16).map_err(|reason| {
         Exit::bad_args(format!("bad lease ID arg ({reason}), expecting ID in Hex"))
     })
 }

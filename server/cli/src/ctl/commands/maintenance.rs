@@ -40,17 +40,17 @@ use super::member::operand::MemberOperand;
 use crate::ctl::client::Client;
 use crate::ctl::print::Answer;
 use crate::ctl::settings::Settings;
-use crate::ctl::{Session, complain};
+use crate::ctl::{Session, complain, only_operand};
 use progress::Progress;
 
 pub(crate) async fn alarm_list(mut session: Session) -> Result<(), Exit> {
-    nothing(&session, "alarm list command accepts no arguments")?;
+    session.require(0..=0, "alarm list command accepts no arguments")?;
     let request = pb::AlarmRequest::default();
     Client::of(&mut session).await?.perform(&method::ALARM, &request, Answer::Alarms).await
 }
 
 pub(crate) async fn alarm_disarm(mut session: Session) -> Result<(), Exit> {
-    nothing(&session, "alarm disarm command accepts no arguments")?;
+    session.require(0..=0, "alarm disarm command accepts no arguments")?;
     let client = Client::of(&mut session).await?;
     let mut all = pb::AlarmResponse::default();
     client.settings.printer.text(&Answer::Alarms(all.clone()))?;
@@ -126,10 +126,8 @@ async fn find_leader(settings: &Settings) -> Result<(Client, u64), Exit> {
 
 /// Parses the id of the new leader from the operands of `move-leader`.
 pub fn transferee(operands: &[Vec<u8>]) -> Result<u64, Exit> {
-    let [id] = operands else {
-        return Err(Exit::bad_args("move-leader command needs 1 argument"));
-    };
-    go_notation::parse_uint(&String::from_utf8_lossy(id), 16).map_err(Exit::bad_args)
+    let id = only_operand(operands, "move-leader command needs 1 argument")?;
+    go_notation::parse_uint(&id, 16).map_err(Exit::bad_args)
 }
 
 pub async fn downgrade(mut session: Session, action: DowngradeAction) -> Result<(), Exit> {
@@ -333,11 +331,4 @@ pub async fn hash_kv(mut session: Session) -> Result<(), Exit> {
     let hash = |(endpoint, answer)| Hash { endpoint, answer };
     settings.printer.show(&Answer::Hashes(answers.into_iter().map(hash).collect()))?;
     failure.map_or(Ok(()), Err)
-}
-
-fn nothing(session: &Session, text: &str) -> Result<(), Exit> {
-    match session.operands() {
-        [] => Ok(()),
-        _ => Err(Exit::bad_args(text)),
-    }
 }

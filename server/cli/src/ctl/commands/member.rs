@@ -16,9 +16,9 @@ use holdfast_net::proto::etcdserverpb as pb;
 use holdfast_settings::config::MemberUrl;
 use holdfast_settings::go_notation;
 
-use crate::ctl::Session;
 use crate::ctl::client::Client;
 use crate::ctl::print::{Answer, Change, NewMember};
+use crate::ctl::{Session, only_operand};
 use operand::MemberOperand;
 
 pub async fn add(mut session: Session) -> Result<(), Exit> {
@@ -99,10 +99,8 @@ pub fn name_of(operands: &[Vec<u8>]) -> Result<Vec<u8>, Exit> {
 
 /// A member's id, in hexadecimal.
 pub fn id_of(operands: &[Vec<u8>]) -> Result<u64, Exit> {
-    let [operand] = operands else {
-        return Err(Exit::bad_args("member ID is not provided"));
-    };
-    go_notation::parse_uint(&String::from_utf8_lossy(operand), 16)
+    let operand = only_operand(operands, "member ID is not provided")?;
+    go_notation::parse_uint(&operand, 16)
         .map_err(|why| Exit::bad_args(format!("bad member ID arg ({why}), expecting ID in Hex")))
 }
 

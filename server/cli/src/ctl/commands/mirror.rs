@@ -39,14 +39,12 @@ use super::kv::under;
 use crate::ctl::client::Client;
 use crate::ctl::flags::Flags;
 use crate::ctl::settings::Settings;
-use crate::ctl::{Session, complain, say};
+use crate::ctl::{Session, complain, only_operand, say};
 
 /// Runs `make-mirror`. It ends only with an error.
 pub async fn run(mut session: Session) -> Result<(), Exit> {
-    let [destination] = session.operands() else {
-        return Err(Exit::bad_args("make-mirror takes one destination argument"));
-    };
-    let destination = String::from_utf8_lossy(destination).into_owned();
+    let destination =
+        only_operand(session.operands(), "make-mirror takes one destination argument")?;
     let names = Names::of(&session.invocation.flags)?;
     let settings = Settings::of(&mut session).await?;
     let flags = &session.invocation.flags;

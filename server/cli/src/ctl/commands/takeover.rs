@@ -67,9 +67,7 @@ pub(crate) async fn run(session: Session, goal: Option<Program>) -> Result<(), E
 }
 
 async fn perform(mut session: Session, goal: Option<Program>) -> Result<(), Exit> {
-    if !session.operands().is_empty() {
-        return Err(Exit::bad_args("takeover commands take only flags: see --help"));
-    }
+    session.require(0..=0, "takeover commands take only flags: see --help")?;
     let client = Client::of(&mut session).await?;
     match (goal, client.settings.printer.format) {
         (Some(goal), Format::Simple) => advance(&client, goal, &session.invocation.flags).await,

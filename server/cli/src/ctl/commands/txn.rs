@@ -17,7 +17,7 @@ use holdfast_client::exit::Exit;
 use holdfast_client::method;
 use holdfast_client::options::Caller;
 use holdfast_net::proto::etcdserverpb as pb;
-use holdfast_settings::go_notation;
+use holdfast_settings::{BYTE_ORDER_MARK, go_notation};
 use pb::request_op::Request;
 
 use super::{compare, kv};
@@ -27,9 +27,7 @@ use crate::ctl::print::Answer;
 use crate::ctl::{Session, command_line};
 
 pub async fn run(mut session: Session) -> Result<(), Exit> {
-    if !session.operands().is_empty() {
-        return Err(Exit::bad_args("txn command does not accept argument"));
-    }
+    session.require(0..=0, "txn command does not accept argument")?;
     let client = Client::of(&mut session).await?;
     // A wrong password is reported before the user types a transaction.
     if matches!(client.settings.caller, Caller::User(..)) {
@@ -64,8 +62,8 @@ pub fn read(
 /// Skips the byte order mark that some editors put at the start of a file.
 fn skip_mark(input: &mut impl BufRead) -> Result<(), Exit> {
     let start = input.fill_buf().map_err(unread)?;
-    if start.starts_with(b"\xef\xbb\xbf") {
-        input.consume(3);
+    if start.starts_with(BYTE_ORDER_MARK.as_bytes()) {
+        input.consume(BYTE_ORDER_MARK.len());
     }
     Ok(())
 }
