@@ -98,8 +98,7 @@ fn play(
     progress: &mut dyn FnMut(&str),
 ) -> Result<(Record, bool), String> {
     // A unique folder, so that the evidence of an earlier run with the same seed is kept.
-    let folder = tempfile::Builder::new().prefix(&format!("seed-{}-", plan.seed)).tempdir_in(out);
-    let mut folder = folder.map_err(at(out))?;
+    let mut folder = Folder::within(out, &format!("seed-{}", plan.seed))?;
     let length = Duration::from_secs(options.seconds.into());
     let record = round::play(plan, programs, folder.path(), length)?;
     let findings = page::findings_as_text(&record);
@@ -108,7 +107,7 @@ fn play(
     findings.iter().for_each(|line| progress(line));
     let page = page::page(plan, &programs.present, &record, options.repeat(plan.seed));
     if has_failed {
-        folder.disable_cleanup(true);
+        folder.keep_if(true);
         let history = folder.path().join("history.txt");
         fs::write(&history, page::history_as_text(&record)).map_err(at(&history))?;
         progress(&format!(

@@ -18,16 +18,14 @@ mod table;
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Instant;
 
 use clap::{Args, value_parser};
 
-use crate::faults::injector::files::remove;
-use crate::harness::{Side, at, check_built, default_holdfast};
-use crate::runs::{exit_code, in_parallel, print};
+use crate::harness::{Side, at, check_built, default_holdfast, remove};
+use crate::runs::{in_parallel, print};
 use site::{Failure, Site};
 use table::{Procedure, Step};
 
@@ -63,15 +61,9 @@ enum Verdict {
     Failed,
 }
 
-/// Runs the procedures, and prints the result of each.
-pub fn main(options: &Options) -> ExitCode {
-    let procedures = match prepare(options) {
-        Ok(procedures) => procedures,
-        Err(error) => {
-            eprintln!("{error}");
-            return ExitCode::from(2);
-        }
-    };
+/// Runs the procedures, and prints the result of each. Returns whether the test has passed.
+pub fn run(options: &Options) -> Result<bool, String> {
+    let procedures = prepare(options)?;
     let counts = [const { AtomicUsize::new(0) }; 3];
     in_parallel(options.jobs, procedures.len() as u64, |number| {
         let procedure = &procedures[number as usize];
@@ -85,7 +77,7 @@ pub fn main(options: &Options) -> ExitCode {
     let [passed, _, failed] = counts.map(AtomicUsize::into_inner);
     let count = procedures.len();
     print(&format!("{passed} of {count} procedures have passed, {failed} have failed"));
-    exit_code(failed == 0 && passed > 0)
+    Ok(failed == 0 && passed > 0)
 }
 
 /// Checks the programs and the table. Returns the chosen procedures.

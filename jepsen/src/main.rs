@@ -8,13 +8,13 @@
 //!
 //! The exit code is 0 if the test has passed, 1 if it has failed or nothing was tested, 2 if the
 //! arguments are invalid, and 130 after an interruption. In every case the members end with the
-//! program. [`twin::main`] has the exit codes of `twin`.
+//! program. [`twin::run`] has the exit codes of `twin`.
 
 use std::process::ExitCode;
 
 use clap::Parser;
 use holdfast_jepsen::harness::{kill_all, kill_all_at_exit};
-use holdfast_jepsen::runs::{exit_code, print};
+use holdfast_jepsen::runs::{exit_code, print, verdict};
 use holdfast_jepsen::{faults, files, power, takeover, twin};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -48,7 +48,7 @@ fn main() -> ExitCode {
         eprintln!("sh does not start, so members may outlive a kill of this program: {cause}");
     }
     let outcome = match command {
-        Test::Twin(options) => return twin::main(&options),
+        Test::Twin(options) => return verdict("twin: ", twin::run(&options)),
         Test::Faults(options) => {
             let options = options.checked().unwrap_or_else(|refusal| refusal.exit());
             let out = options.out.clone();
@@ -58,8 +58,8 @@ fn main() -> ExitCode {
             }
             outcome
         }
-        Test::Files(options) => until_signal(move || files::main(&options)),
-        Test::Power(options) => until_signal(move || power::main(&options)),
+        Test::Files(options) => until_signal(move || verdict("", files::run(&options))),
+        Test::Power(options) => until_signal(move || verdict("", power::run(&options))),
         Test::Takeover(options) => until_signal(move || takeover::main(&options)),
         Test::TakeoverControl(options) => until_signal(move || takeover::control::main(&options)),
     };

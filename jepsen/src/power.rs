@@ -13,8 +13,7 @@ mod rig;
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::ExitCode;
+use std::path::PathBuf;
 use std::sync::Mutex;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
@@ -26,7 +25,7 @@ use crate::faults::kinds::{given_or_all, name};
 use crate::faults::testbed::volume::FileSystem;
 use crate::faults::testbed::{mounts, on_own_thread};
 use crate::harness::{Folder, at, check_built, default_holdfast};
-use crate::runs::{exit_code, in_parallel, print};
+use crate::runs::{in_parallel, print};
 use phases::Phase;
 use rig::Counts;
 
@@ -79,15 +78,9 @@ struct Plan<'a> {
     disk_driver: &'a str,
 }
 
-/// Plays the rounds, and prints the result of each.
-pub fn main(options: &Options) -> ExitCode {
-    let plans = match plans(options) {
-        Ok(plans) => plans,
-        Err(error) => {
-            eprintln!("{error}");
-            return ExitCode::from(2);
-        }
-    };
+/// Plays the rounds, and prints the result of each. Returns whether the test has passed.
+pub fn run(options: &Options) -> Result<bool, String> {
+    let plans = plans(options)?;
     let failed = AtomicU64::new(0);
     let totals = Mutex::new(BTreeMap::<Phase, Counts>::new());
     let rounds = options.rounds.map_or(plans.len() as u64, u64::from);
@@ -110,7 +103,7 @@ pub fn main(options: &Options) -> ExitCode {
     let has_hit_all = print_totals(&totals.into_inner().expect("no panic"));
     let failed = failed.into_inner();
     print(&format!("{failed} of {rounds} rounds have failed"));
-    exit_code(failed == 0 && has_hit_all)
+    Ok(failed == 0 && has_hit_all)
 }
 
 /// The combinations that were asked for, and that this machine allows.
@@ -142,15 +135,14 @@ fn plans(options: &Options) -> Result<Vec<Plan<'_>>, String> {
 
 fn play(plan: Plan, options: &Options) -> Result<Counts, String> {
     let out = fs::canonicalize(&options.out).map_err(at(&options.out))?;
-    let folder = tempfile::Builder::new().prefix(&format!("seed-{}-", plan.seed)).tempdir_in(&out);
-    let mut folder = folder.map_err(at(&out))?;
-    let path: &Path = folder.path();
+    let mut folder = Folder::within(&out, &format!("seed-{}", plan.seed))?;
+    let path = folder.path();
     let counts = on_own_thread(|| {
         mounts::enter()?;
         event_loop()?.block_on(phases::play(plan, options, path))
     });
     let counts = counts.map_err(|error| format!("{error}\n  see {}", path.display()));
-    folder.disable_cleanup(counts.is_err());
+    folder.keep_if(counts.is_err());
     counts
 }
 

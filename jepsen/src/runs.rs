@@ -13,6 +13,13 @@ pub fn exit_code(has_passed: bool) -> ExitCode {
     if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
+/// The exit code of a verdict. If there is none, prints the cause after `prefix`, and returns 2.
+pub fn verdict(prefix: &str, has_passed: Result<bool, String>) -> ExitCode {
+    has_passed
+        .inspect_err(|cause| eprintln!("{prefix}{cause}"))
+        .map_or(ExitCode::from(2), exit_code)
+}
+
 /// Calls `run` with each number below `count`, on `jobs` threads. The runs begin in their order.
 pub(crate) fn in_parallel(jobs: u8, count: u64, run: impl Fn(u64) + Sync) {
     let next = AtomicU64::new(0);

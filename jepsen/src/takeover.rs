@@ -34,7 +34,7 @@ use crate::faults::checkers::CHECKERS;
 use crate::faults::clients::{Clients, Setting};
 use crate::faults::round::Record;
 use crate::faults::{Workload, event_loop, page};
-use crate::harness::{at, check_built, default_holdfast, retry};
+use crate::harness::{Folder, at, check_built, default_holdfast, retry};
 use crate::runs::{exit_code, in_parallel, print};
 use kubernetes::Kubernetes;
 use operator::Operator;
@@ -123,12 +123,9 @@ impl Plan {
 /// Performs one run. Returns its report, as `Err` if the run has failed.
 fn run(plan: &Plan, options: &Options) -> Result<String, String> {
     check_built(&options.binary)?;
-    let out = &options.out;
-    fs::create_dir_all(out).map_err(at(out))?;
-    let folder = tempfile::Builder::new().prefix(&format!("seed-{}-", plan.seed)).tempdir_in(out);
-    let mut folder = folder.map_err(at(out))?;
+    let mut folder = Folder::within(&options.out, &format!("seed-{}", plan.seed))?;
     let outcome = play(plan, options, folder.path());
-    folder.disable_cleanup(options.keep || outcome.is_err());
+    folder.keep_if(options.keep || outcome.is_err());
     outcome
         .map_err(|why| format!("{why}\nthe logs and the data are in {}", folder.path().display()))
 }

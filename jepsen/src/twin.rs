@@ -24,9 +24,8 @@ pub mod shrink;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 
 use crate::faults::event_loop;
 use crate::harness;
@@ -91,22 +90,11 @@ pub struct Options {
 /// Flags for every member on both sides. They make hashing passwords cheap.
 pub const FLAGS: [&str; 2] = ["--bcrypt-cost", "4"];
 
-/// Runs the comparison. The exit code is 1 if a difference is not listed as intended, and 2 if
-/// nothing could be compared.
-pub fn main(options: &Options) -> ExitCode {
-    match run(options) {
-        Ok(has_passed) => crate::runs::exit_code(has_passed),
-        Err(cause) => {
-            eprintln!("twin: {cause}");
-            ExitCode::from(2)
-        }
-    }
-}
-
-/// Runs the comparison. Returns whether all differences are listed as intended.
+/// Runs the comparison. Returns whether all differences are listed as intended. If not, the
+/// exit code is 1. After an error, nothing could be compared, and the exit code is 2.
 pub fn run(options: &Options) -> Result<bool, String> {
     fs::create_dir_all(&options.out).map_err(at(&options.out))?;
-    let Some(etcd) = find_etcd(options)? else {
+    let Some(etcd) = harness::given_or_built_etcd(options.etcd.as_deref())? else {
         eprintln!("no Go on this machine, so no etcd to compare with: nothing was done");
         return Ok(true);
     };
@@ -124,16 +112,6 @@ pub fn run(options: &Options) -> Result<bool, String> {
     })
 }
 
-fn find_etcd(options: &Options) -> Result<Option<PathBuf>, String> {
-    match &options.etcd {
-        Some(etcd) => Ok(Some(etcd.clone())),
-        None => {
-            eprintln!("building etcd from its Go module (the first time takes minutes)");
-            harness::build_etcd()
-        }
-    }
-}
-
 /// The two binaries, and the options of the run.
 pub struct Twins<'a> {
     options: &'a Options,
@@ -146,11 +124,12 @@ impl Twins<'_> {
     async fn areas(&self) -> Result<bool, String> {
         let Options { area: areas, members, json, tls, restore, .. } = self.options;
         let is_plain = *members == 1 && !json && !tls && !restore;
-        if !is_plain && areas.iter().any(|area| Area::WITH_PROGRAMS.contains(area)) {
+        if !is_plain && areas.iter().any(|area| area.needs_programs()) {
             let areas = "the areas proxy, namespace, ctl and util";
             return Err(format!("{areas} take none of --members, --json, --tls and --restore"));
         }
-        let all = [Area::ALL, if is_plain { Area::WITH_PROGRAMS } else { &[] }].concat();
+        let mut all = Area::value_variants().to_vec();
+        all.retain(|area| is_plain || !area.needs_programs());
         let areas = if areas.is_empty() { &all } else { areas };
         let mut good = true;
         for &area in areas {

@@ -196,6 +196,12 @@ impl Txn {
         Txn { writes: vec![(key, Some(value))], ..Txn::default() }
     }
 
+    /// The change that one of the writes makes at a revision.
+    pub(crate) fn version(&self, write: &(String, Option<String>), revision: i64) -> Version {
+        let (key, value) = write.clone();
+        Version { key, value, revision, created: 0, puts: 0, lease: self.lease }
+    }
+
     pub(crate) fn delete(key: String) -> Txn {
         Txn { writes: vec![(key, None)], ..Txn::default() }
     }

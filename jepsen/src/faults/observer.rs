@@ -15,8 +15,9 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 
+use crate::client;
 use crate::harness::open_channel;
-use crate::proto::etcdserverpb::{KvClient, MaintenanceClient, PutRequest, StatusRequest};
+use crate::proto::etcdserverpb::{KvClient, PutRequest};
 
 /// The client addresses of the members, and the certificates for them.
 #[derive(Clone)]
@@ -26,10 +27,13 @@ pub(crate) struct Endpoints {
 }
 
 impl Endpoints {
+    pub(crate) async fn open(&self, at: usize) -> Result<Channel, tonic::transport::Error> {
+        open_channel(self.addresses[at], self.tls.clone()).await
+    }
+
     /// Connects to a member. `None` if that does not succeed soon.
     pub(crate) async fn connect(&self, at: usize) -> Option<Channel> {
-        let channel = open_channel(self.addresses[at], self.tls.clone());
-        timeout(Duration::from_millis(500), channel).await.ok()?.ok()
+        timeout(Duration::from_millis(500), self.open(at)).await.ok()?.ok()
     }
 }
 
@@ -140,10 +144,8 @@ pub(crate) async fn probe(channel: Channel) -> Result<i64, tonic::Status> {
 
 /// The role and the term that a member claims.
 pub(super) async fn role(channel: Channel) -> (Role, Option<u64>) {
-    let mut maintenance = MaintenanceClient::new(channel);
-    let status = timeout(Duration::from_millis(500), maintenance.status(StatusRequest {})).await;
+    let status = timeout(Duration::from_millis(500), client::status(channel)).await;
     let Ok(Ok(status)) = status else { return (Role::Unknown, None) };
-    let status = status.into_inner();
     let role = match status.leader {
         _ if status.is_learner => Role::Learner,
         0 => Role::Candidate,

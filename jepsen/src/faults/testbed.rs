@@ -28,6 +28,7 @@ use super::plan::Plan;
 use super::programs::{Program, Programs};
 use super::stock_clients::StockClient;
 use crate::dice::Dice;
+pub(crate) use crate::harness::seccomp::on_own_thread;
 use crate::harness::{Authority, Cluster, Layout, Signal, Tls, at, free_port};
 use disk::{Condition, Disk};
 use namespaces::Namespaces;
@@ -304,10 +305,4 @@ impl<'a> Testbed<'a> {
     fn clock_file(&self, at: usize) -> PathBuf {
         self.cluster.layout.data_dir(at).with_extension("clock")
     }
-}
-
-/// Runs `work` on a new thread, for work that changes its thread permanently.
-pub(crate) fn on_own_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
-    let ended = std::thread::scope(|scope| scope.spawn(work).join());
-    ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }

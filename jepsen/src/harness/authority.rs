@@ -59,17 +59,14 @@ impl Authority {
         self.sign(DnType::CommonName, name, hosts, serial)
     }
 
-    /// Like [`Authority::make`], but `name` is the organization, and there is no common name.
-    pub(crate) fn make_without_common_name(
+    /// Like [`Authority::make`]. `name` is in the field `kind` of the subject.
+    pub(crate) fn sign(
         &self,
+        kind: DnType,
         name: &str,
         hosts: &[&str],
         serial: u64,
     ) -> (String, String) {
-        self.sign(DnType::OrganizationName, name, hosts, serial)
-    }
-
-    fn sign(&self, kind: DnType, name: &str, hosts: &[&str], serial: u64) -> (String, String) {
         let hosts: Vec<String> = hosts.iter().map(ToString::to_string).collect();
         let mut params = CertificateParams::new(hosts).expect("hosts have names");
         params.distinguished_name = DistinguishedName::new();

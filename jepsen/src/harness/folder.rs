@@ -5,7 +5,7 @@ use std::path::Path;
 
 use tempfile::{Builder, TempDir};
 
-use super::Error;
+use super::{Error, at};
 
 /// A folder that is removed when it is dropped. It stays if the thread panics, so a failed test
 /// leaves its logs.
@@ -39,9 +39,7 @@ impl Folder {
 
     /// Like [`Folder::at`], but first removes the folder that an earlier run may have left there.
     pub fn replacing(path: &Path) -> Result<Folder, Error> {
-        if path.exists() {
-            fs::remove_dir_all(path).map_err(|cause| Error::at(path, cause))?;
-        }
+        remove(path).map_err(Error)?;
         Folder::at(path)
     }
 
@@ -50,10 +48,20 @@ impl Folder {
         self.0.path()
     }
 
+    /// Lets the folder stay when it is dropped.
+    pub fn keep_if(&mut self, is_kept: bool) {
+        self.0.disable_cleanup(is_kept);
+    }
+
     fn make(parent: &Path, builder: &Builder<'_, '_>) -> Result<Folder, Error> {
         let made = fs::create_dir_all(parent).and_then(|()| builder.tempdir_in(parent));
         made.map(Folder).map_err(|cause| Error::at(parent, cause))
     }
+}
+
+/// Removes a folder with its content, if it exists.
+pub fn remove(folder: &Path) -> Result<(), String> {
+    if folder.exists() { fs::remove_dir_all(folder).map_err(at(folder)) } else { Ok(()) }
 }
 
 impl Drop for Folder {

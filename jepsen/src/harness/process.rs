@@ -9,12 +9,12 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::sync::Mutex;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::Layout;
+use super::{Layout, retry};
 
 pub struct Process {
     child: Child,
@@ -83,14 +83,7 @@ impl Process {
 
     /// Waits at most `patience` for the end of the process.
     pub fn wait(&mut self, patience: Duration) -> Option<ExitStatus> {
-        let start = Instant::now();
-        while start.elapsed() < patience {
-            if let Some(status) = self.ended() {
-                return Some(status);
-            }
-            std::thread::sleep(Duration::from_millis(5));
-        }
-        None
+        retry(patience, Duration::from_millis(5), || self.ended().ok_or(())).ok()
     }
 
     fn note_reaped(&mut self) {

@@ -38,11 +38,15 @@ fn is_dist(program: &Path) -> bool {
     program.parent().is_some_and(|folder| folder.ends_with("dist"))
 }
 
-/// Builds etcd, with etcdctl and etcdutl beside it. `None` without Go.
+/// The given etcd, or else a new build with etcdctl and etcdutl beside it. `None` without Go.
 ///
 /// # Errors
 /// Go is installed, and the build has failed.
-pub fn build_etcd() -> Result<Option<PathBuf>, String> {
+pub fn given_or_built_etcd(given: Option<&Path>) -> Result<Option<PathBuf>, String> {
+    if let Some(etcd) = given {
+        return Ok(Some(etcd.to_owned()));
+    }
+    eprintln!("building etcd from its Go module (the first time takes minutes)");
     let made = std::fs::create_dir_all(TARGET).and_then(|()| std::fs::canonicalize(TARGET));
     let folder = made.map_err(|error| format!("{TARGET}: {error}"))?;
     let built = Command::new("go")

@@ -14,8 +14,6 @@ use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use rustls::client::Resumption;
@@ -129,22 +127,20 @@ impl Tls {
     /// connections one at a time, each with a full handshake and the server's first answer. The
     /// clients' own computations take about half of the time.
     pub fn connections_per_second(&self, address: SocketAddr, seconds: f64) -> Result<f64, String> {
-        let (begun, opened) = (Instant::now(), AtomicU64::new(0));
+        let begun = Instant::now();
         let open = || {
+            let mut opened = 0.0;
             while begun.elapsed().as_secs_f64() < seconds {
                 self.greet(address).map_err(|error| format!("a new TLS connection: {error}"))?;
-                opened.fetch_add(1, Relaxed);
+                opened += 1.0;
             }
-            Ok::<(), String>(())
+            Ok(opened)
         };
-        std::thread::scope(|scope| {
+        let opened: Result<f64, String> = std::thread::scope(|scope| {
             let clients: Vec<_> = (0..CONNECTING).map(|_| scope.spawn(open)).collect();
-            for client in clients {
-                client.join().map_err(|_| "a client panicked".to_owned())??;
-            }
-            Ok::<(), String>(())
-        })?;
-        Ok(opened.load(Relaxed) as f64 / begun.elapsed().as_secs_f64())
+            clients.into_iter().map(|it| it.join().map_err(|_| "a client panicked")?).sum()
+        });
+        Ok(opened? / begun.elapsed().as_secs_f64())
     }
 
     /// Connects, sends the first frames of an HTTP/2 client, and waits for the header of the

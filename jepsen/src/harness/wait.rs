@@ -6,12 +6,11 @@
 use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 
 use super::{Cluster, Error, Signal, Tls, member_access};
-use crate::proto::etcdserverpb::{KvClient, MaintenanceClient, RangeRequest, StatusRequest};
+use crate::client;
 
 const PAUSE: Duration = Duration::from_millis(10);
 
@@ -150,13 +149,11 @@ impl Cluster {
 
     async fn try_read(&self, at: usize) -> Option<Channel> {
         let channel = self.try_connect(at).await?;
-        let read = RangeRequest { key: Bytes::from_static(b"ready"), ..Default::default() };
-        KvClient::new(channel.clone()).range(read).await.ok().map(|_| channel)
+        client::read(channel.clone(), "ready").await.ok().map(|_| channel)
     }
 
     async fn leads(&self, at: usize) -> Option<bool> {
-        let mut maintenance = MaintenanceClient::new(self.try_connect(at).await?);
-        let status = maintenance.status(StatusRequest {}).await.ok()?.into_inner();
+        let status = client::status(self.try_connect(at).await?).await.ok()?;
         Some(status.header?.member_id == status.leader)
     }
 

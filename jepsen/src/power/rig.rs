@@ -15,12 +15,12 @@ use tonic::transport::Channel;
 
 use super::ledger::{Ledger, Writes};
 use super::{Options, Plan};
+use crate::client::all_keys;
 use crate::dice::Dice;
-use crate::faults::injector::files::remove;
 use crate::faults::testbed::volume::Volume;
 use crate::faults::testbed::{disk, on_own_thread};
-use crate::harness::{Cluster, Layout, at};
-use crate::proto::etcdserverpb::{HashKvRequest, KvClient, MaintenanceClient, RangeRequest};
+use crate::harness::{Cluster, Layout, at, remove};
+use crate::proto::etcdserverpb::{HashKvRequest, KvClient, MaintenanceClient};
 use crate::proto::mvccpb::KeyValue;
 
 /// Elections are quick, checkpoints are frequent, and a member that was away needs a snapshot.
@@ -255,8 +255,7 @@ impl<'a> Rig<'a> {
 
 /// All pairs of a member, and the hash of all its revisions.
 async fn read(channel: Channel) -> Result<(Vec<KeyValue>, u32), Status> {
-    let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
-    let pairs = KvClient::new(channel.clone()).range(all).await?.into_inner().kvs;
+    let pairs = KvClient::new(channel.clone()).range(all_keys(0)).await?.into_inner().kvs;
     let hash = MaintenanceClient::new(channel).hash_kv(HashKvRequest { revision: 0 }).await?;
     Ok((pairs, hash.into_inner().hash))
 }

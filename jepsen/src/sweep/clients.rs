@@ -7,10 +7,10 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
-use tonic::codegen::tokio_stream;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::proto::etcdserverpb::{self as pb, KvClient, LeaseClient, MaintenanceClient};
+use crate::client::{renew, status};
+use crate::proto::etcdserverpb::{self as pb, KvClient, LeaseClient};
 
 const INTERVAL: Duration = Duration::from_millis(100);
 const DEADLINE: Duration = Duration::from_secs(7);
@@ -87,7 +87,8 @@ impl Clients {
         moments.sort();
         let mut ended_leases = 0;
         for (id, channel) in (1..).zip(&self.channels) {
-            ended_leases += usize::from(!patiently(async || renew(channel, id).await).await?);
+            let renewed = patiently(async || renew(channel.clone(), id).await).await?;
+            ended_leases += usize::from(renewed.ttl <= 0);
         }
         self.holders.abort_all();
         let (_, term) = patiently(async || leader_of(&self.channels).await).await?;
@@ -117,27 +118,15 @@ async fn put(channel: Channel) -> Result<(), Status> {
 /// Renews a lease at the pace of etcd's Go client: after a third of the TTL, or half a second after a failure.
 async fn hold(channel: Channel, id: i64) {
     loop {
-        let is_answered = matches!(timeout(DEADLINE, renew(&channel, id)).await, Ok(Ok(_)));
+        let is_answered = matches!(timeout(DEADLINE, renew(channel.clone(), id)).await, Ok(Ok(_)));
         sleep(if is_answered { TTL / 3 } else { Duration::from_millis(500) }).await;
     }
-}
-
-/// Returns whether the lease still exists.
-async fn renew(channel: &Channel, id: i64) -> Result<bool, Status> {
-    let request = tokio_stream::once(pb::LeaseKeepAliveRequest { id });
-    let mut answers =
-        LeaseClient::new(channel.clone()).lease_keep_alive(request).await?.into_inner();
-    let answer = answers.message().await?.ok_or_else(|| Status::unknown("the stream has ended"))?;
-    Ok(answer.ttl > 0)
 }
 
 /// The member that leads, and its term.
 async fn leader_of(channels: &[Channel]) -> Result<(usize, u64), Status> {
     for (member, channel) in channels.iter().enumerate() {
-        let status = MaintenanceClient::new(channel.clone())
-            .status(pb::StatusRequest {})
-            .await?
-            .into_inner();
+        let status = status(channel.clone()).await?;
         if status.leader == status.header.unwrap_or_default().member_id {
             return Ok((member, status.raft_term));
         }

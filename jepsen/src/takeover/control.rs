@@ -21,7 +21,7 @@ use clap::Args;
 use super::site::Site;
 use super::terminal::Terminal;
 use super::{Plan, patiently};
-use crate::harness::{at, check_built, default_holdfast};
+use crate::harness::{Folder, at, check_built, default_holdfast};
 use crate::runs::{exit_code, print};
 use past::Past;
 use phases::PHASES;
@@ -70,16 +70,13 @@ pub fn main(options: &Options) -> ExitCode {
 
 fn compare(options: &Options) -> Result<String, String> {
     check_built(&options.binary)?;
-    let out = &options.out;
-    fs::create_dir_all(out).map_err(at(out))?;
-    let mut folder =
-        tempfile::Builder::new().prefix("control-").tempdir_in(out).map_err(at(out))?;
+    let mut folder = Folder::within(&options.out, "control")?;
     let run = |newcomer| {
         let played = play(options, newcomer, &folder.path().join(newcomer));
         played.map_err(|why| format!("with {newcomer} as the newcomer: {why}"))
     };
     let outcome = run("etcd").and_then(|control| table(&control, &run("holdfast")?));
-    folder.disable_cleanup(outcome.is_err());
+    folder.keep_if(outcome.is_err());
     outcome.map_err(|why| {
         format!("{why}\nFAILED: the logs and the data are in {}", folder.path().display())
     })

@@ -21,6 +21,7 @@ use super::terminal::Terminal;
 use super::visitor::LEASE;
 use super::{Plan, patiently};
 use crate::dice::Dice;
+use crate::harness::etcd::gateway::list;
 
 /// The kinds of members that must be killed in each direction of the take-over, as
 /// [`Operator::kind`] names them.
@@ -133,7 +134,7 @@ impl Operator {
             }
             // A failed command may still have added the learner. The repeated command then prints
             // the learner's start command again.
-            let adds = step == "add" || rows(&status).len() > self.members.len();
+            let adds = step == "add" || list(&status["members"]).len() > self.members.len();
             let flags = if adds {
                 self.prepare_newcomer(program)?;
                 NEWCOMER
@@ -298,8 +299,10 @@ impl Operator {
     fn status(&mut self) -> Result<Value, String> {
         let status = json(&self.terminal.ctl("takeover status -w json")?)?;
         let place = |row: &Value| self.site.places.iter().position(|it| row["name"] == it.name);
-        self.members =
-            rows(&status).iter().filter_map(|row| Some((place(row)?, row.clone()))).collect();
+        self.members = list(&status["members"])
+            .iter()
+            .filter_map(|row| Some((place(row)?, row.clone())))
+            .collect();
         let endpoints = self.site.client_urls(self.voters().into_iter());
         self.terminal.variables.insert("ETCDCTL_ENDPOINTS", endpoints);
         Ok(status)
@@ -335,10 +338,6 @@ impl Operator {
 pub(super) fn json(output: &str) -> Result<Value, String> {
     let line = output.lines().last().unwrap_or_default();
     serde_json::from_str(line).map_err(|why| format!("{why}: {output}"))
-}
-
-fn rows(status: &Value) -> &[Value] {
-    status["members"].as_array().map_or(&[], Vec::as_slice)
 }
 
 fn text(value: &Value) -> &str {

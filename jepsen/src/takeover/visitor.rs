@@ -20,6 +20,7 @@ use tonic::codegen::tokio_stream::{StreamExt, once, pending};
 
 use super::PATIENCE;
 use super::site::PLACES;
+use crate::client;
 use crate::faults::clients::Setting;
 use crate::faults::history::Operation;
 use crate::proto::etcdserverpb::watch_request::RequestUnion;
@@ -69,10 +70,7 @@ impl<'a> Visitor<'a> {
         setting: Setting,
         progress: &'a Progress,
     ) -> Result<Visitor<'a>, String> {
-        let channel = crate::harness::open_channel(
-            setting.endpoints.addresses[0],
-            setting.endpoints.tls.clone(),
-        );
+        let channel = setting.endpoints.open(0);
         let mut leases = LeaseClient::new(channel.await.map_err(|why| format!("e1: {why}"))?);
         let granted = leases.lease_grant(pb::LeaseGrantRequest { ttl: 20, id: LEASE }).await;
         granted.map_err(|why| format!("e1 grants no lease: {why}"))?;
@@ -106,21 +104,18 @@ impl<'a> Visitor<'a> {
     /// Works on one member until a call fails. Returns a description if a law is violated.
     async fn visit(&mut self, place: usize) -> Option<String> {
         let channel = self.setting.endpoints.connect(place).await?;
-        let (mut kv, mut leases) =
-            (KvClient::new(channel.clone()), LeaseClient::new(channel.clone()));
-        let renewals = leases.lease_keep_alive(once(pb::LeaseKeepAliveRequest { id: LEASE }));
-        if renewals.await.ok()?.into_inner().message().await.ok()??.ttl <= 0 {
+        if client::renew(channel.clone(), LEASE).await.ok()?.ttl <= 0 {
             return Some("a lease has ended despite its renewals".to_owned());
         }
         let (revision, key) = (self.events.revision(), Bytes::from_static(b"\0"));
         let floor = revision.min(self.progress.needed.load(SeqCst)) - KEPT;
         if self.last.is_none() && self.progress.is_ending.load(SeqCst) {
-            let read = kv.range(pb::RangeRequest { key: key.clone(), ..Default::default() });
-            self.last = Some(read.await.ok()?.into_inner().header?.revision);
+            self.last = Some(client::read(channel.clone(), "\0").await.ok()?.header?.revision);
         } else if floor >= self.compacted + KEPT {
             self.compacted = floor;
             self.setting.observer.compacts(floor);
-            kv.compact(pb::CompactionRequest { revision: floor, physical: false }).await.ok()?;
+            let compaction = pb::CompactionRequest { revision: floor, physical: false };
+            KvClient::new(channel.clone()).compact(compaction).await.ok()?;
             self.events.compactions += 1;
         }
         let (range_end, start_revision) = (key.clone(), revision + 1);

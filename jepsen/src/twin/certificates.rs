@@ -9,6 +9,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use rcgen::DnType;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
@@ -30,10 +31,8 @@ impl Certificates {
         let (authority, hosts) = (Authority::new("holdfast"), ["127.0.0.1"]);
         let members = Tls::make(folder, &authority)?;
         for (serial, name) in (2..).zip(CLIENTS) {
-            let (certificate, key) = match name {
-                "plain" => authority.make_without_common_name(name, &hosts, serial),
-                _ => authority.make(name, &hosts, serial),
-            };
+            let kind = if name == "plain" { DnType::OrganizationName } else { DnType::CommonName };
+            let (certificate, key) = authority.sign(kind, name, &hosts, serial);
             for (end, text) in [("crt", certificate), ("key", key)] {
                 let path = folder.join(format!("{name}.{end}"));
                 fs::write(&path, text).map_err(at(&path))?;

@@ -246,32 +246,28 @@ impl ClusterClient {
         match &step.act {
             Act::Run(line) => {
                 let tools = self.tools.as_ref().ok_or("this side has no programs")?;
-                tools.run(line, &mut self.names).await.map_err(|cause| format!("{step}: {cause}"))
+                let lines = tools.run(line, &mut self.names).await;
+                return lines.map_err(|cause| format!("{step}: {cause}"));
             }
-            Act::Call { method, message } => self.call(&step.caller, method, message).await,
+            Act::Call { method, message } => return self.call(&step.caller, method, message).await,
+            Act::Post { path, body } => return self.post(&step.caller, path, body).await,
+            Act::Gather => return Ok(self.gather(quiet, expected).await),
             Act::Open { name, method, message } => {
-                self.open(&step.caller, name, method, message).await?;
-                Ok(Vec::new())
+                self.open(&step.caller, name, method, message).await?
             }
-            Act::Post { path, body } => self.post(&step.caller, path, body).await,
-            Act::Send { name, message } => self.send(name, message).await.map(|()| Vec::new()),
+            Act::Send { name, message } => self.send(name, message).await?,
             Act::Close(name) => {
                 if let Some(going) = self.going.get_mut(name) {
                     going.call.sender = None;
                 }
-                Ok(Vec::new())
             }
             Act::Cancel(name) => {
                 let further = format!("{name}+");
                 self.going.retain(|known, _| known != name && !known.starts_with(&further));
-                Ok(Vec::new())
             }
-            Act::Gather => Ok(self.gather(quiet, expected).await),
-            Act::Wait(ms) => {
-                tokio::time::sleep(Duration::from_millis(*ms)).await;
-                Ok(Vec::new())
-            }
+            Act::Wait(ms) => tokio::time::sleep(Duration::from_millis(*ms)).await,
         }
+        Ok(Vec::new())
     }
 
     async fn call(
@@ -331,13 +327,7 @@ impl ClusterClient {
         let deadline = Instant::now() + PATIENCE;
         loop {
             match tokio::time::timeout_at(deadline, call.received.recv()).await {
-                Ok(Some(Item::Message(bytes))) => {
-                    lines.push(self.text(method, member, request, &bytes));
-                }
-                Ok(Some(Item::End(None))) => lines.push("end ok".to_owned()),
-                Ok(Some(Item::End(Some(status)))) => {
-                    lines.push(format!("end {}", self.status_text(&status)));
-                }
+                Ok(Some(item)) => lines.push(self.line(method, member, request, item)),
                 Ok(None) => return rules::stream(method, lines),
                 Err(_) => {
                     lines.push("no end".to_owned());
@@ -421,14 +411,23 @@ impl ClusterClient {
         }
         let count = items.len();
         for (name, method, member, item) in items {
-            let line = match item {
-                Item::Message(bytes) => self.text(&method, member, None, &bytes),
-                Item::End(None) => "end ok".to_owned(),
-                Item::End(Some(status)) => format!("end {}", self.status_text(&status)),
-            };
-            lines.entry(name).or_default().push(line);
+            lines.entry(name).or_default().push(self.line(&method, member, None, item));
         }
         count
+    }
+
+    fn line(
+        &mut self,
+        method: &Method,
+        member: usize,
+        request: Option<&str>,
+        item: Item,
+    ) -> String {
+        match item {
+            Item::Message(bytes) => self.text(method, member, request, &bytes),
+            Item::End(None) => "end ok".to_owned(),
+            Item::End(Some(status)) => format!("end {}", self.status_text(&status)),
+        }
     }
 
     fn ticket(&self, caller: &Caller) -> CallMetadata {

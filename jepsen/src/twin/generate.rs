@@ -67,23 +67,10 @@ pub enum Area {
 }
 
 impl Area {
-    /// The areas that need only a member.
-    pub const ALL: &[Area] = &[
-        Area::Kv,
-        Area::Txn,
-        Area::Watch,
-        Area::Lease,
-        Area::Auth,
-        Area::Cluster,
-        Area::Maintenance,
-        Area::Lock,
-        Area::Health,
-        Area::Json,
-        Area::Mixed,
-    ];
-
-    pub(super) const WITH_PROGRAMS: &[Area] =
-        &[Area::Proxy, Area::Namespace, Area::Ctl, Area::Util];
+    /// Whether the area needs more than a member.
+    pub(super) fn needs_programs(self) -> bool {
+        matches!(self, Area::Proxy | Area::Namespace | Area::Ctl | Area::Util)
+    }
 
     /// The cluster that the area's steps need.
     pub(super) fn setting(self) -> Setting {
@@ -221,7 +208,7 @@ impl Generator {
             known.compacted = known.compacted.max(revision);
         }
         self.users.record_tokens(step, lines);
-        self.contest.record_leaders(step, lines);
+        self.contest.record_leaders(lines);
         lease::count_leases(&mut self.draw, step, lines);
         if let Some(next) = lines.first().and_then(|answer| follow_up(step, answer)) {
             self.queue.push_front(next);

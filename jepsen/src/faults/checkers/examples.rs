@@ -18,10 +18,8 @@ pub(super) fn pair(key: &str, value: &str, revision: i64) -> Version {
 
 pub(super) fn call(call: Call, revision: i64, seen: &[Version]) -> Operation {
     let mut answer = Answer { revision, seen: seen.to_vec(), ..Answer::default() };
-    if let Call::Txn(Txn { writes, lease, .. }) = &call {
-        let version =
-            |(key, value)| Version { key, value, revision, created: 0, puts: 0, lease: *lease };
-        answer.written = writes.iter().cloned().map(version).collect();
+    if let Call::Txn(txn) = &call {
+        answer.written = txn.writes.iter().map(|write| txn.version(write, revision)).collect();
     }
     let (began, ended, outcome) = (Duration::ZERO, Duration::ZERO, Outcome::Answered(answer));
     Operation { client: 0, member: 0, began, ended, call, outcome }

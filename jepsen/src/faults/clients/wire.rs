@@ -6,9 +6,9 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 use tonic::Status;
 use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
-use tonic::codegen::tokio_stream::{self};
 use tonic::transport::Channel;
 
+use crate::client;
 use crate::faults::history::{Answer, Call, Consistency, Guard, Txn, Version, area};
 use crate::proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use crate::proto::etcdserverpb::{
@@ -49,10 +49,7 @@ impl Wire {
                 Ok(Answer { ttl: granted.ttl, ..at(granted.header) })
             }
             Call::KeepAlive { lease } => {
-                let request = tokio_stream::once(pb::LeaseKeepAliveRequest { id: *lease });
-                let mut answers = leases.lease_keep_alive(request).await?.into_inner();
-                let renewed = answers.message().await?;
-                let renewed = renewed.ok_or_else(|| Status::unknown("the stream has ended"))?;
+                let renewed = client::renew(self.channel.clone(), *lease).await?;
                 Ok(Answer { ttl: renewed.ttl, ..at(renewed.header) })
             }
             Call::Revoke { lease } => {
@@ -125,19 +122,14 @@ impl Wire {
         use response_op::Response;
         let response = self.send_txn(txn).await?;
         let mut answer = Answer { has_missed: !response.succeeded, ..at(response.header) };
-        let mut writes = txn.writes.iter().cloned();
+        let mut writes = txn.writes.iter();
         for part in response.responses.into_iter().filter_map(|part| part.response) {
             match part {
                 Response::ResponseRange(found) => answer.seen.extend(self.pairs(&found.kvs)),
-                Response::ResponseDeleteRange(none) if none.deleted == 0 => drop(writes.next()),
-                _ => answer.written.extend(writes.next().map(|(key, value)| Version {
-                    key,
-                    value,
-                    revision: answer.revision,
-                    created: 0,
-                    puts: 0,
-                    lease: txn.lease,
-                })),
+                Response::ResponseDeleteRange(none) if none.deleted == 0 => _ = writes.next(),
+                _ => {
+                    answer.written.extend(writes.next().map(|it| txn.version(it, answer.revision)))
+                }
             }
         }
         Ok(answer)

@@ -12,11 +12,10 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::files::remove;
 use super::{Injector, members};
 use crate::faults::kinds::Fault;
 use crate::faults::programs::output;
-use crate::harness::at;
+use crate::harness::{at, remove};
 
 /// A program that copies folders file by file.
 #[derive(Clone, Copy)]

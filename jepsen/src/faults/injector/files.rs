@@ -13,7 +13,7 @@ use super::{Injector, members};
 use crate::dice::Dice;
 use crate::faults::kinds::Fault;
 use crate::faults::plan::shuffled;
-use crate::harness::at;
+use crate::harness::{at, remove};
 
 impl Injector<'_> {
     /// Damages or removes one file of a member. In half of the cases, it kills the member first.
@@ -69,10 +69,6 @@ impl Injector<'_> {
     pub(super) fn wipe(&self, victim: usize) -> Result<(), String> {
         self.testbed.folders(victim).iter().try_for_each(|folder| remove(folder))
     }
-}
-
-pub(crate) fn remove(folder: &Path) -> Result<(), String> {
-    if folder.exists() { fs::remove_dir_all(folder).map_err(at(folder)) } else { Ok(()) }
 }
 
 /// Whether a file holds data. Excludes unfinished files, the space reserve, and the files that

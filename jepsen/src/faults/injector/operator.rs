@@ -14,6 +14,7 @@ use tonic::Status;
 use tonic::transport::Channel;
 
 use super::{Injector, members};
+use crate::client;
 use crate::faults::observer::probe;
 use crate::faults::programs::output;
 use crate::harness::{MemberAccess, at};
@@ -37,8 +38,7 @@ impl Injector<'_> {
         let size = self.testbed.plan.members;
         for at in 0..size {
             let serves = async |channel: Channel| {
-                let read = pb::RangeRequest { key: "probe".into(), ..Default::default() };
-                KvClient::new(channel.clone()).range(read).await?;
+                client::read(channel.clone(), "probe").await?;
                 probe(channel.clone()).await?;
                 let list = list(channel).await?;
                 let is_whole = list.len() == size && list.iter().all(|is| !is.is_learner);
@@ -55,9 +55,7 @@ impl Injector<'_> {
         revision: i64,
         keys: usize,
     ) -> Result<(), String> {
-        let (key, range_end) = ("\0".into(), "\0".into());
-        let all =
-            pb::RangeRequest { key, range_end, revision, count_only: true, ..Default::default() };
+        let all = pb::RangeRequest { count_only: true, ..client::all_keys(revision) };
         for at in 0..self.testbed.plan.members {
             let count = async |channel| KvClient::new(channel).range(all.clone()).await;
             let count = self.insist(at, "does not count its keys", count).await?.into_inner().count;
@@ -73,8 +71,7 @@ impl Injector<'_> {
 
     /// Whether a member has opened its data, and is not stopped.
     pub(super) async fn answers_status(&self, at: usize) -> bool {
-        let mut ask = async |to| MaintenanceClient::new(to).status(pb::StatusRequest {}).await;
-        self.attempt(at, &mut ask).await.is_ok()
+        self.attempt(at, &mut client::status).await.is_ok()
     }
 
     /// Waits until a member does not acknowledge a write.
@@ -159,11 +156,9 @@ impl Injector<'_> {
     pub(super) async fn compact(&mut self, order: &[usize]) -> Option<String> {
         let kept = if self.dice.once_in(2) { 0 } else { self.dice.below(100) as i64 };
         let observer = &self.testbed.observer;
-        let mut compact = async |channel| {
-            let mut kv = KvClient::new(channel);
-            let read = kv.range(pb::RangeRequest { key: "probe".into(), ..Default::default() });
-            let revision =
-                (read.await?.into_inner().header.unwrap_or_default().revision - kept).max(1);
+        let mut compact = async |channel: Channel| {
+            let newest = client::read(channel.clone(), "probe").await?.header.unwrap_or_default();
+            let (mut kv, revision) = (KvClient::new(channel), (newest.revision - kept).max(1));
             observer.compacts(revision);
             kv.compact(pb::CompactionRequest { revision, physical: false }).await?;
             Ok(format!("the revisions before r{revision} are compacted"))

@@ -11,11 +11,13 @@ use tonic::transport::Channel;
 
 use super::operator::require;
 use super::{Injector, members};
+use crate::client::all_keys;
 use crate::faults::observer::probe;
 use crate::faults::programs::{Program, output};
 use crate::faults::testbed::Stage;
 use crate::harness::{Cluster, Folder, Signal};
 use crate::proto::etcdserverpb::{self as pb, KvClient, MaintenanceClient};
+use crate::proto::mvccpb::KeyValue;
 
 /// The step that CHANGELOG.md names for the way back. The `sync` is for the fault `power-cut`.
 const STEP_BACK: &str = "mv snap/db data && rm disowned && sync -f .";
@@ -105,11 +107,7 @@ fn restore_command(program: &Program, to: &Cluster, archive: &Path, revision: i6
 }
 
 /// The pairs without a lease. Those with one may expire in a restored member.
-async fn all_pairs(
-    channel: Channel,
-    revision: i64,
-) -> Result<Vec<crate::proto::mvccpb::KeyValue>, tonic::Status> {
-    let all = pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
-    let answer = KvClient::new(channel).range(pb::RangeRequest { revision, ..all }).await?;
+async fn all_pairs(channel: Channel, revision: i64) -> Result<Vec<KeyValue>, tonic::Status> {
+    let answer = KvClient::new(channel).range(all_keys(revision)).await?;
     Ok(answer.into_inner().kvs.into_iter().filter(|pair| pair.lease == 0).collect())
 }

@@ -11,7 +11,9 @@ use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::path::PathBuf;
 
-use libc::{c_long, sock_filter};
+use libc::c_long;
+
+use crate::harness::seccomp;
 
 pub(super) fn enter_new_network() -> io::Result<()> {
     // SAFETY: the call takes no pointer, and this flag leaves the descriptors as they are.
@@ -43,24 +45,13 @@ pub(super) fn new_tun(name: &CStr) -> io::Result<File> {
 /// Installs a seccomp filter that blocks these system calls until they are answered through the
 /// returned descriptor.
 pub(super) fn intercept(calls: &[c_long]) -> io::Result<OwnedFd> {
-    let step =
-        |code: u32, skip: usize, k| sock_filter { code: code as u16, jt: skip as u8, jf: 0, k };
-    // The filter loads the number of the call, and jumps to its last step if the number is listed.
-    let mut filter = vec![step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0)];
-    for (at, call) in calls.iter().enumerate() {
-        filter.push(step(libc::BPF_JMP | libc::BPF_JEQ, calls.len() - at, *call as u32));
-    }
-    filter.push(step(libc::BPF_RET, 0, libc::SECCOMP_RET_ALLOW));
-    filter.push(step(libc::BPF_RET, 0, libc::SECCOMP_RET_USER_NOTIF));
-    let program = libc::sock_fprog { len: filter.len() as u16, filter: filter.as_mut_ptr() };
-    let (mode, flags) = (libc::SECCOMP_SET_MODE_FILTER, libc::SECCOMP_FILTER_FLAG_NEW_LISTENER);
-    // SAFETY: `program` and `filter` outlive the call, which copies them. The result is a new
-    // descriptor that nothing else owns.
-    unsafe {
-        checked(libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1_u64, 0_u64, 0_u64, 0_u64))?;
-        let listener = checked(libc::syscall(libc::SYS_seccomp, mode, flags, &raw const program))?;
-        Ok(OwnedFd::from_raw_fd(listener as i32))
-    }
+    let listener = seccomp::install(
+        calls,
+        libc::SECCOMP_RET_USER_NOTIF,
+        libc::SECCOMP_FILTER_FLAG_NEW_LISTENER,
+    )?;
+    // SAFETY: with this flag, the result is a new descriptor that nothing else owns.
+    Ok(unsafe { OwnedFd::from_raw_fd(listener as i32) })
 }
 
 /// A system call that waits for an answer.

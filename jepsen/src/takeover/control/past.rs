@@ -10,7 +10,7 @@ use tonic::transport::Channel;
 
 use super::Trial;
 use crate::faults::event_loop;
-use crate::harness::{at, open_channel};
+use crate::harness::at;
 use crate::proto::etcdserverpb::{self as pb, KvClient, LeaseClient};
 use crate::takeover::patiently;
 use crate::takeover::site::Site;
@@ -33,8 +33,7 @@ pub(super) enum Past {
 }
 
 pub(super) async fn connect(site: &Site, place: usize) -> Result<Channel, String> {
-    let channel = open_channel(site.endpoints.addresses[place], site.endpoints.tls.clone());
-    channel.await.map_err(|why| format!("{}: {why}", site.places[place].name))
+    site.endpoints.open(place).await.map_err(|why| format!("{}: {why}", site.places[place].name))
 }
 
 impl Trial<'_> {

@@ -115,16 +115,12 @@ pub fn encode(text: &str, message: &MessageDescriptor) -> Result<Bytes, String> 
 }
 
 fn unescape(text: &str) -> Option<Bytes> {
-    let mut bytes = Vec::new();
-    let mut rest = text;
-    while let Some(c) = rest.chars().next() {
-        if c == '\\' {
-            bytes.push(u8::from_str_radix(rest.get(1..4)?, 8).ok()?);
-            rest = &rest[4..];
-        } else {
-            bytes.extend_from_slice(&rest.as_bytes()[..c.len_utf8()]);
-            rest = &rest[c.len_utf8()..];
-        }
+    let mut parts = text.split('\\');
+    let mut bytes = parts.next()?.as_bytes().to_vec();
+    for part in parts {
+        let (digits, rest) = part.split_at_checked(3)?;
+        bytes.push(u8::from_str_radix(digits, 8).ok()?);
+        bytes.extend(rest.bytes());
     }
     Some(bytes.into())
 }

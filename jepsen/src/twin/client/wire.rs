@@ -4,16 +4,13 @@
 //! This file does not interpret messages. A background call puts its answers into an unbounded
 //! queue. That is safe, because our own scripts decide how much the servers send.
 
-use std::pin::Pin;
-use std::task::{Context, Poll};
-
 use bytes::Bytes;
 use holdfast_net::proto::stub::Raw;
 use http::uri::PathAndQuery;
 use tokio::sync::mpsc;
 use tonic::client::Grpc;
 use tonic::codec::Streaming;
-use tonic::codegen::tokio_stream::Stream;
+use tonic::codegen::tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
@@ -160,7 +157,7 @@ async fn follow(
     let mut client = client(&door.channel).await?;
     let path = path(method);
     let mut stream: Streaming<Bytes> = if method.takes_stream {
-        let messages = Queue(messages);
+        let messages = UnboundedReceiverStream::new(messages);
         client.streaming(ticket.request(messages)?, path, Raw).await?.into_inner()
     } else {
         let first = messages.recv().await.unwrap_or_default();
@@ -175,14 +172,4 @@ async fn follow(
         drop(items.send(Item::Message(message)));
     }
     Ok(())
-}
-
-struct Queue(mpsc::UnboundedReceiver<Bytes>);
-
-impl Stream for Queue {
-    type Item = Bytes;
-
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Bytes>> {
-        self.0.poll_recv(context)
-    }
 }

@@ -36,7 +36,9 @@ impl Names {
             return;
         }
         self.meaning.insert(name.to_owned(), value.to_owned());
-        self.show(value.to_owned(), name.to_owned());
+        self.shown.retain(|(other, _)| other != value);
+        self.shown.push((value.to_owned(), name.to_owned()));
+        self.shown.sort_by_key(|(written, _)| std::cmp::Reverse(written.len()));
     }
 
     /// Binds a value to the next placeholder of its kind, such as `$lease2`. The hexadecimal form
@@ -67,12 +69,6 @@ impl Names {
     /// Adds a placeholder for a value. Requests may use it, but answers never show it.
     pub fn alias(&mut self, name: &str, value: &str) {
         self.meaning.insert(name.to_owned(), value.to_owned());
-    }
-
-    fn show(&mut self, written: String, name: String) {
-        self.shown.retain(|(other, _)| *other != written);
-        self.shown.push((written, name));
-        self.shown.sort_by_key(|(written, _)| std::cmp::Reverse(written.len()));
     }
 
     /// Replaces the names in a text by their values. Other text stays as it is.
@@ -121,38 +117,15 @@ fn replace_whole(text: &str, from: &str, to: &str) -> String {
 const FILL_MIN: usize = 65;
 
 fn expand_fill(text: &str) -> String {
-    let mut out = String::new();
-    let mut rest = text;
-    while let Some(at) = rest.find("$fill(") {
-        out.push_str(&rest[..at]);
-        let inner = &rest[at + "$fill(".len()..];
-        let end = inner.find(')').unwrap_or(inner.len());
-        let count = inner[..end].parse::<usize>().unwrap_or(0);
-        out.extend(std::iter::repeat_n('x', count));
-        rest = inner.get(end + 1..).unwrap_or_default();
-    }
-    out.push_str(rest);
-    out
+    let Some((before, rest)) = text.split_once("$fill(") else { return text.to_owned() };
+    let (count, after) = rest.split_once(')').unwrap_or((rest, ""));
+    format!("{before}{}{}", "x".repeat(count.parse().unwrap_or(0)), expand_fill(after))
 }
 
 fn shorten_fill(text: &str) -> String {
-    if !text.contains(&"x".repeat(FILL_MIN)) {
-        return text.to_owned();
-    }
-    let mut out = String::new();
-    let mut rest = text;
-    while !rest.is_empty() {
-        let run = rest.len() - rest.trim_start_matches('x').len();
-        if run >= FILL_MIN {
-            out.push_str(&format!("$fill({run})"));
-            rest = &rest[run..];
-            continue;
-        }
-        let next = rest[run..].find('x').map_or(rest.len(), |at| run + at);
-        out.push_str(&rest[..next]);
-        rest = &rest[next..];
-    }
-    out
+    let Some(at) = text.find(&"x".repeat(FILL_MIN)) else { return text.to_owned() };
+    let after = text[at..].trim_start_matches('x');
+    format!("{}$fill({}){}", &text[..at], text.len() - at - after.len(), shorten_fill(after))
 }
 
 #[cfg(test)]

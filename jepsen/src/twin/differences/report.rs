@@ -3,8 +3,7 @@
 //! Worked example: comparing `ok header{revision:2}` with `ok header{revision:3}` gives the line
 //! `0.header.revision: 2 | 3`.
 
-use std::collections::BTreeMap;
-use std::fmt::Write;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::twin::script::step::Step;
 
@@ -24,8 +23,7 @@ impl Difference {
     /// probably have the same cause.
     pub fn kind(&self) -> String {
         let fields = fields(&self.theirs, &self.ours);
-        let fields: Vec<_> = fields.iter().map(|(path, ..)| without_numbers(path)).collect();
-        let mut fields: Vec<_> = fields.into_iter().take(3).collect();
+        let mut fields = Vec::from_iter(fields.iter().take(3).map(|it| without_numbers(&it.0)));
         fields.dedup();
         format!("{} {}", self.step.method().unwrap_or("gather"), fields.join(" "))
     }
@@ -34,15 +32,12 @@ impl Difference {
         let mut out = format!("step {}\n  > {}\n", self.at, shorten(&self.step.to_string()));
         for (who, lines) in [("etcd    ", &self.theirs), ("holdfast", &self.ours)] {
             if lines.is_empty() {
-                writeln!(out, "  {who} (nothing)").expect("a string grows");
+                out += &format!("  {who} (nothing)\n");
             }
-            for line in lines {
-                writeln!(out, "  {who} {}", shorten(line)).expect("a string grows");
-            }
+            out.extend(lines.iter().map(|line| format!("  {who} {}\n", shorten(line))));
         }
         for (path, theirs, ours) in fields(&self.theirs, &self.ours).into_iter().take(FIELDS_MAX) {
-            writeln!(out, "    {path}: {} | {}", shorten(&theirs), shorten(&ours))
-                .expect("a string grows");
+            out += &format!("    {path}: {} | {}\n", shorten(&theirs), shorten(&ours));
         }
         out
     }
@@ -66,15 +61,10 @@ fn without_numbers(path: &str) -> String {
 /// The fields that differ: path, etcd's value, Holdfast's value. A missing value is `-`.
 pub fn fields(theirs: &[String], ours: &[String]) -> Vec<(String, String, String)> {
     let (theirs, ours) = (flatten(theirs), flatten(ours));
-    let paths: std::collections::BTreeSet<_> = theirs.keys().chain(ours.keys()).cloned().collect();
-    let value = |of: &BTreeMap<String, String>, path: &String| match of.get(path) {
-        Some(value) => value.clone(),
-        None => "-".to_owned(),
-    };
-    let rows = paths.into_iter().map(|path| {
-        let (theirs, ours) = (value(&theirs, &path), value(&ours, &path));
-        (path, theirs, ours)
-    });
+    let paths = BTreeSet::from_iter(theirs.keys().chain(ours.keys()));
+    let value = |of: &BTreeMap<String, String>, path| of.get(path).cloned().unwrap_or("-".into());
+    let rows =
+        paths.into_iter().map(|path| (path.clone(), value(&theirs, path), value(&ours, path)));
     rows.filter(|(_, theirs, ours)| theirs != ours).collect()
 }
 
@@ -87,19 +77,15 @@ fn flatten(lines: &[String]) -> BTreeMap<String, String> {
             _ => line,
         };
         let message = line.find([':', '{']).filter(|at| !line[..*at].contains('"'));
-        match message {
-            None => {
-                out.insert(format!("{nth}"), line.to_owned());
-            }
-            Some(at) => {
-                let name = line[..at].rfind(' ').map_or(0, |space| space + 1);
-                if name > 0 {
-                    out.insert(format!("{nth}"), line[..name].trim().to_owned());
-                }
-                let mut reader = Reader { rest: &line[name..], out: &mut out };
-                reader.fields(&format!("{nth}"));
-            }
+        let Some(at) = message else {
+            out.insert(nth.to_string(), line.to_owned());
+            continue;
+        };
+        let name = line[..at].rfind(' ').map_or(0, |space| space + 1);
+        if name > 0 {
+            out.insert(nth.to_string(), line[..name].trim().to_owned());
         }
+        Reader { rest: &line[name..], out: &mut out }.fields(&nth.to_string());
     }
     out
 }
@@ -118,13 +104,9 @@ impl Reader<'_> {
             let name = self.rest[..end].trim().to_owned();
             self.rest = self.rest[end..].trim_start_matches(':').trim_start();
             let count = seen.entry(name.clone()).or_default();
-            let path = if *count == 0 {
-                format!("{prefix}.{name}")
-            } else {
-                format!("{prefix}.{name}.{count}")
-            };
+            let nth = if *count == 0 { String::new() } else { format!(".{count}") };
             *count += 1;
-            self.value(&path);
+            self.value(&format!("{prefix}.{name}{nth}"));
             self.rest = self.rest.trim_start_matches([',', ' ']);
         }
     }

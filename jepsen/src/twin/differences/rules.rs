@@ -1,4 +1,4 @@
-//! Rules for the values that differ between any two servers. Each rule has a name and a reason, and
+//! Rules for the values that differ between any two servers. Each rule has its reason beside it, and
 //! nothing else is ignored here.
 //!
 //! Ids and addresses have no rule. They are replaced by placeholders ([`super::names`]), so a wrong
@@ -21,155 +21,68 @@ pub struct Asked<'a> {
     pub names: &'a Names,
 }
 
-pub struct Rule {
-    pub name: &'static str,
-    pub reason: &'static str,
-    apply: fn(&Asked<'_>, &mut DynamicMessage),
-}
-
-/// The rules for single messages. [`order`] and [`stream`] handle several messages.
-pub const RULES: &[Rule] = &[
-    Rule {
-        name: "header-origin",
-        reason: "cluster and member are told apart by ids of their own; the cluster's and the asked member's go",
-        apply: header_origin,
-    },
-    Rule {
-        name: "raft-term",
-        reason: "elections are not counted alike; any term but 0 goes",
-        apply: raft_term,
-    },
-    Rule {
-        name: "raft-index",
-        reason: "what is put into the log is each one's own matter",
-        apply: raft_index,
-    },
-    Rule {
-        name: "sizes",
-        reason: "files are laid out differently; any size but 0 goes",
-        apply: |asked, message| {
-            if asked.method == "Maintenance.Status" {
-                clear_where(message, "dbSize", |size| size != 0);
-                clear_where(message, "dbSizeInUse", |size| size != 0);
-            }
-        },
-    },
-    Rule {
-        name: "patch-release",
-        reason: "Status names the server's own release; each patch release of 3.7 counts as the recorded one",
-        apply: |asked, message| {
-            let version = message
-                .get_field_by_name("version")
-                .filter(|_| asked.method == "Maintenance.Status");
-            let patch =
-                version.and_then(|it| it.as_str()?.strip_prefix("3.7.")?.parse::<u16>().ok());
-            if patch.is_some() {
-                message.set_field_by_name("version", Value::String("3.7.1".into()));
-            }
-        },
-    },
-    Rule {
-        name: "hash",
-        reason: "Hash covers the layout of the files; any but 0 goes. HashKV is compared",
-        apply: |asked, message| {
-            if asked.method == "Maintenance.Hash" {
-                clear_where(message, "hash", |hash| hash != 0);
-            }
-        },
-    },
-    Rule {
-        name: "remaining-ttl",
-        reason: "time passes while one asks; a remaining time a little below the granted one is the granted",
-        apply: remaining_ttl,
-    },
-    Rule {
-        name: "lease-keys",
-        reason: "etcd lists a lease's keys in the order of a Go map",
-        apply: |asked, message| unordered(asked, message, "Lease.LeaseTimeToLive", "keys"),
-    },
-    Rule {
-        name: "lease-order",
-        reason: "etcd lists leases in no order where another member than the leader is asked, and those that end at the \
-                 same time everywhere",
-        apply: |asked, message| unordered(asked, message, "Lease.LeaseLeases", "leases"),
-    },
-    Rule {
-        name: "member-order",
-        reason: "members are in the order of their ids, which differ",
-        apply: |asked, message| unordered(asked, message, "Cluster.", "members"),
-    },
-    Rule {
-        name: "alarm-order",
-        reason: "etcd lists alarms in the order of a Go map",
-        apply: |asked, message| unordered(asked, message, "Maintenance.Alarm", "alarms"),
-    },
-    Rule {
-        name: "alarm-text",
-        reason: "Go's text format puts one or two spaces between fields, by a number that differs between builds, so that \
-                 nobody relies on it; and alarms come in the order of a Go map",
-        apply: |asked, message| {
-            if asked.method == "Maintenance.Status" && message.has_field_by_name("errors") {
-                let errors = texts_at(message, "errors").into_iter();
-                let mut errors: Vec<_> = errors.map(|error| error.replace("  ", " ")).collect();
-                errors.sort_by_key(|error| asked.names.hide(error));
-                let errors = errors.into_iter().map(Value::String).collect();
-                message.set_field_by_name("errors", Value::List(errors));
-            }
-        },
-    },
-    Rule {
-        name: "permission-order",
-        reason: "etcd sorts a role's permissions by key alone, and not in a stable way",
-        apply: |asked, message| {
-            if asked.method == "Auth.RoleGet" {
-                sort_list(message, "perm", |value| match value {
-                    Value::Message(perm) => {
-                        format!("{:?} {:?}", perm.get_field_by_name("key"), schema::print(perm))
-                    }
-                    _ => String::new(),
-                });
-            }
-        },
-    },
-];
-
+/// Applies the rules for single messages. [`order`] and [`stream`] handle several messages.
 pub(crate) fn normalise(asked: &Asked<'_>, message: &mut DynamicMessage) {
-    for rule in RULES {
-        (rule.apply)(asked, message);
-    }
-}
-
-fn header_origin(asked: &Asked<'_>, message: &mut DynamicMessage) {
     with_header(message, &mut |header| {
+        // Each cluster and each member has an id of its own.
         clear_where(header, "cluster_id", |id| id == asked.cluster);
         clear_where(header, "member_id", |id| id == asked.member);
+        // The servers do not count elections alike.
+        clear_where(header, "raft_term", |term| term != 0);
     });
-}
-
-fn raft_term(asked: &Asked<'_>, message: &mut DynamicMessage) {
-    with_header(message, &mut |header| clear_where(header, "raft_term", |term| term != 0));
-    if asked.method == "Maintenance.Status" {
-        clear_where(message, "raftTerm", |term| term != 0);
+    // Sorts ids by their placeholders.
+    let by_name = |value: &Value| asked.names.hide(&format!("{value}"));
+    match asked.method {
+        "Maintenance.Status" => status(asked.names, message),
+        // Hash covers the layout of the files. HashKV is compared.
+        "Maintenance.Hash" => clear_where(message, "hash", |hash| hash != 0),
+        "Lease.LeaseTimeToLive" => {
+            // Time passes while a client asks, so a time a little below the granted one counts as that.
+            let (left, granted) = (signed_at(message, "TTL"), signed_at(message, "grantedTTL"));
+            if left > 0 && left <= granted && granted - left <= (granted / 4).clamp(30, 3_600) {
+                message.set_field_by_name("TTL", Value::I64(granted));
+            }
+            // etcd lists a lease's keys in the order of a Go map.
+            sort_list(message, "keys", by_name);
+        }
+        // A follower of etcd lists leases in no order. Nor does its leader order those that end together.
+        "Lease.LeaseLeases" => sort_list(message, "leases", by_name),
+        // etcd lists alarms in the order of a Go map.
+        "Maintenance.Alarm" => sort_list(message, "alarms", by_name),
+        // etcd sorts a role's permissions by key alone, and not in a stable way.
+        "Auth.RoleGet" => sort_list(message, "perm", |value| {
+            let Value::Message(perm) = value else { return String::new() };
+            format!("{:?} {:?}", perm.get_field_by_name("key"), schema::print(perm))
+        }),
+        // Members are in the order of their ids, which differ.
+        method if method.starts_with("Cluster.") => sort_list(message, "members", by_name),
+        _ => {}
     }
 }
 
-fn raft_index(asked: &Asked<'_>, message: &mut DynamicMessage) {
-    if asked.method != "Maintenance.Status" {
-        return;
+fn status(names: &Names, message: &mut DynamicMessage) {
+    // The servers count elections differently, and lay out their files differently.
+    for field in ["raftTerm", "dbSize", "dbSizeInUse"] {
+        clear_where(message, field, |number| number != 0);
     }
+    // Each server decides for itself what it puts into the log.
     let (index, applied) =
         (number_at(message, "raftIndex"), number_at(message, "raftAppliedIndex"));
     clear_where(message, "raftAppliedIndex", |applied| applied != 0 && applied <= index);
     clear_where(message, "raftIndex", |index| index != 0 && applied <= index);
-}
-
-fn remaining_ttl(asked: &Asked<'_>, message: &mut DynamicMessage) {
-    if asked.method != "Lease.LeaseTimeToLive" {
-        return;
+    // A server names its own release. Each patch release of 3.7 counts as the recorded one.
+    let version = texts_at(message, "version").concat();
+    if version.strip_prefix("3.7.").is_some_and(|patch| patch.parse::<u16>().is_ok()) {
+        message.set_field_by_name("version", Value::String("3.7.1".into()));
     }
-    let (left, granted) = (signed_at(message, "TTL"), signed_at(message, "grantedTTL"));
-    if left > 0 && left <= granted && granted - left <= (granted / 4).clamp(30, 3_600) {
-        message.set_field_by_name("TTL", Value::I64(granted));
+    // Go's text format puts one or two spaces between fields. That differs between builds, so that
+    // nobody relies on it. And alarms come in the order of a Go map.
+    if message.has_field_by_name("errors") {
+        let errors = texts_at(message, "errors").into_iter();
+        let mut errors: Vec<_> = errors.map(|error| error.replace("  ", " ")).collect();
+        errors.sort_by_key(|error| names.hide(error));
+        let errors = errors.into_iter().map(Value::String).collect();
+        message.set_field_by_name("errors", Value::List(errors));
     }
 }
 
@@ -343,14 +256,6 @@ fn clear_where(message: &mut DynamicMessage, field: &str, is_right: impl Fn(u64)
         && is_right(number_at(message, field))
     {
         message.clear_field_by_name(field);
-    }
-}
-
-/// Sorts a list whose order has no meaning. `method` is a method's name, or a prefix of several.
-/// Ids are sorted by their placeholders.
-fn unordered(asked: &Asked<'_>, message: &mut DynamicMessage, method: &str, field: &str) {
-    if asked.method.starts_with(method) {
-        sort_list(message, field, |value| asked.names.hide(&format!("{value}")));
     }
 }
 

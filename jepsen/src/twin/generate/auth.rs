@@ -6,7 +6,7 @@
 
 use super::{Draw, kv, lease, maintenance, txn};
 use crate::twin::certificates::CLIENTS;
-use crate::twin::script::step::{Act, Step};
+use crate::twin::script::step::Step;
 
 const USERS: [&str; 4] = ["root", "alice", "bob", "carol"];
 const ROLES: [&str; 4] = ["root", "r1", "r2", "r3"];
@@ -36,7 +36,9 @@ impl Users {
         let steps = match draw.below(100) {
             0..12 => vec![login(draw)],
             12..60 => vec![manage(draw)],
-            60..63 => watch(draw),
+            60..63 => {
+                Step::briefly("a1", "Watch.Watch", format!("create_request:{{{}}}", draw.range()))
+            }
             63..75 => vec![kv::step(draw)],
             75..80 => vec![Step::call("KV.Txn", txn::without_inverted_range(draw))],
             80..92 => lease::steps(draw),
@@ -134,12 +136,6 @@ pub(super) fn login(draw: &mut Draw) -> Step {
     let user = user(draw);
     let password = password(draw, user);
     Step::call("Auth.Authenticate", format!("name:\"{user}\",password:\"{password}\""))
-}
-
-fn watch(draw: &mut Draw) -> Vec<Step> {
-    let text = format!("create_request:{{{}}}", draw.range());
-    let open = Step::open("a1", "Watch.Watch", text);
-    vec![open, Act::Gather.into(), Act::Cancel("a1".to_owned()).into()]
 }
 
 /// A call of the Auth service.

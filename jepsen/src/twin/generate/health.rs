@@ -2,7 +2,7 @@
 //! that do not exist.
 
 use super::Draw;
-use crate::twin::script::step::{Act, Step};
+use crate::twin::script::step::Step;
 
 /// Bytes that end too early, or are not protobuf at all.
 const GARBAGE: [&str; 6] = ["\\377", "\\012\\005a", "\\012", "\\007", "\\000", "\\010\\200"];
@@ -39,11 +39,7 @@ pub(super) fn steps(draw: &mut Draw) -> Vec<Step> {
     match draw.below(100) {
         0..25 => vec![Step::call("Health.Check", named)],
         25..35 => vec![Step::call("Health.List", "")],
-        35..55 => vec![
-            Step::open("h1", "Health.Watch", named),
-            Act::Gather.into(),
-            Act::Cancel("h1".to_owned()).into(),
-        ],
+        35..55 => Step::briefly("h1", "Health.Watch", named),
         55..80 => {
             let text = format!("raw {}", draw.pick(&GARBAGE));
             vec![Step::call(draw.pick(&METHODS), text)]
@@ -51,12 +47,7 @@ pub(super) fn steps(draw: &mut Draw) -> Vec<Step> {
         80..90 => vec![Step::call(draw.pick(&NOWHERE), "")],
         _ => {
             let method = draw.pick(&["Watch.Watch", "Lease.LeaseKeepAlive"]);
-            let text = format!("raw {}", draw.pick(&GARBAGE));
-            vec![
-                Step::open("g1", method, text),
-                Act::Gather.into(),
-                Act::Cancel("g1".to_owned()).into(),
-            ]
+            Step::briefly("g1", method, format!("raw {}", draw.pick(&GARBAGE)))
         }
     }
 }

@@ -98,7 +98,7 @@ impl Contest {
         format!("value:\"{value}\",{leader}").trim_end_matches(',').to_owned()
     }
 
-    pub(crate) fn record_leaders(&mut self, _: &Step, lines: &[String]) {
+    pub(crate) fn record_leaders(&mut self, lines: &[String]) {
         for line in lines {
             if let Some(at) = line.find("leader{")
                 && let Some(end) = line[at..].find('}')

@@ -155,8 +155,7 @@ fn progress() -> Vec<Step> {
 }
 
 fn renewal(draw: &mut Draw) -> Vec<Step> {
-    let open = Step::open("k1", "Lease.LeaseKeepAlive", format!("ID:{}", draw.pick(&LEASES)));
-    vec![open, Act::Gather.into(), Act::Cancel("k1".to_owned()).into()]
+    Step::briefly("k1", "Lease.LeaseKeepAlive", format!("ID:{}", draw.pick(&LEASES)))
 }
 
 fn grant_or_revoke(draw: &mut Draw) -> Step {

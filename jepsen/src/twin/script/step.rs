@@ -123,6 +123,11 @@ impl Step {
         Act::Open { name, method, message: message.into() }.into()
     }
 
+    /// Opens a background call, gathers its messages, and cancels it.
+    pub fn briefly(name: &str, method: &str, message: String) -> Vec<Step> {
+        vec![Step::open(name, method, message), Act::Gather.into(), Act::Cancel(name.into()).into()]
+    }
+
     /// A further message of a background call.
     pub fn send(name: &str, message: impl Into<String>) -> Step {
         Act::Send { name: name.to_owned(), message: message.into() }.into()
@@ -167,26 +172,20 @@ impl Step {
         let mut rest = line.trim();
         loop {
             let (word, behind) = split_word(rest);
-            if let Some(member) = word.strip_prefix('@') {
-                let member = member.parse::<usize>().ok().and_then(|member| member.checked_sub(1));
-                caller.member = member.ok_or_else(|| format!("no member: {line}"))?;
-                rest = behind;
-            } else if word == "as" {
-                let (token, behind) = split_word(behind);
-                caller.token = Some(token.to_owned());
-                rest = behind;
-            } else if word == "by" {
-                let (name, behind) = split_word(behind);
-                caller.certificate = Some(name.to_owned());
-                rest = behind;
-            } else if word == "hasleader" {
-                caller.require_leader = true;
-                rest = behind;
-            } else {
-                let act = parse_act(rest).ok_or_else(|| format!("no step: {line}"))?;
-                return Ok(Step { caller, act });
+            let (value, after) = split_word(behind);
+            match word {
+                "as" => (caller.token, rest) = (Some(value.to_owned()), after),
+                "by" => (caller.certificate, rest) = (Some(value.to_owned()), after),
+                "hasleader" => (caller.require_leader, rest) = (true, behind),
+                _ if word.starts_with('@') => {
+                    let member = word[1..].parse::<usize>().ok().and_then(|it| it.checked_sub(1));
+                    caller.member = member.ok_or_else(|| format!("no member: {line}"))?;
+                    rest = behind;
+                }
+                _ => break,
             }
         }
+        Ok(Step { caller, act: parse_act(rest).ok_or_else(|| format!("no step: {line}"))? })
     }
 }
 
