@@ -31,7 +31,7 @@ pub(crate) mod stats;
 mod trials;
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::thread::ScopedJoinHandle;
 use std::time::{Duration, Instant};
 
@@ -39,7 +39,7 @@ use clap::{Parser, ValueEnum};
 use holdfast_jepsen::harness;
 use holdfast_jepsen::harness::at;
 
-use cluster::{Cluster, Side};
+use cluster::{Server, Side};
 use disk::Disk;
 use measure::Measure;
 use outcome::{Kind, Line, Outcome};
@@ -278,11 +278,8 @@ impl Setting {
             fs::create_dir_all(folder).map_err(at(folder))?;
         }
         let disk = Disk::of(&data)?;
-        let mut sides = Vec::new();
-        if let Some(etcd) = find_etcd(options)? {
-            sides.push((Side::Etcd, etcd));
-        }
-        sides.push((Side::Holdfast, options.holdfast.clone()));
+        let etcd = find_etcd(options)?.map(|etcd| (Side::Etcd, etcd));
+        let sides = etcd.into_iter().chain([(Side::Holdfast, options.holdfast.clone())]).collect();
         let (certificates, scale) = (options.out.join("certificates"), options.scale());
         Ok(Setting { sides, data, disk, certificates, scale, begun: Instant::now() })
     }
@@ -306,14 +303,17 @@ impl Setting {
         machine
     }
 
+    fn servers(&self) -> impl Iterator<Item = Server<'_>> {
+        self.sides.iter().map(|(side, binary)| Server { side: *side, binary, data: &self.data })
+    }
+
     /// The sides, in this round's order.
-    fn in_order(&self, round: u32) -> Vec<(Side, &Path)> {
-        let mut sides: Vec<_> =
-            self.sides.iter().map(|(side, path)| (*side, path.as_path())).collect();
+    fn in_order(&self, round: u32) -> Vec<Server<'_>> {
+        let mut servers = Vec::from_iter(self.servers());
         if round % 2 == 1 {
-            sides.reverse();
+            servers.reverse();
         }
-        sides
+        servers
     }
 }
 
@@ -321,11 +321,7 @@ fn find_etcd(options: &Options) -> Result<Option<PathBuf>, String> {
     if options.no_etcd {
         return Ok(None);
     }
-    if let Some(etcd) = &options.etcd {
-        return Ok(Some(etcd.clone()));
-    }
-    eprintln!("building etcd from its Go module (the first time takes minutes)");
-    let built = harness::build_etcd()?;
+    let built = harness::given_or_built_etcd(options.etcd.as_deref())?;
     if built.is_none() {
         eprintln!("no Go on this machine, so no etcd: measuring Holdfast alone");
     }
@@ -364,13 +360,16 @@ fn compare(options: &Options, setting: &Setting) -> Result<bool, String> {
     let outcome = Outcome { machine, disk: setting.disk.clone(), lines };
     let text = render::table::text(&outcome);
     println!("{text}");
-    let said: String =
-        outcome.machine.iter().map(|(name, value)| format!("- {name}: {value}\n")).collect();
-    write(options, "table.md", &format!("{said}{text}"))?;
+    write(options, "table.md", &(as_list(&outcome.machine) + &text))?;
     write(options, "table.html", &render::page::html(&outcome))?;
     write(options, "table.svg", &render::page::picture(&outcome))?;
     write(options, "results.json", &format!("{:#}\n", outcome.to_json()))?;
     Ok(outcome.is_good())
+}
+
+/// The facts about the machine, in Markdown.
+fn as_list(machine: &[(&str, String)]) -> String {
+    machine.iter().map(|(name, value)| format!("- {name}: {value}\n")).collect()
 }
 
 fn write(options: &Options, name: &str, text: &str) -> Result<(), String> {
@@ -409,11 +408,12 @@ impl Plan {
         for round in 0..rounds {
             let (stage, members, nth) = (self.stage, self.members, round + 1);
             setting.say(&format!("{stage:?}, members: {members}, round {nth}"));
-            let mut sides: Vec<_> = setting
-                .in_order(if self.has_equal_rates { 0 } else { round })
-                .into_iter()
-                .map(|(side, binary)| (side, self.prepare(setting, side, binary)))
-                .collect();
+            let prepare = |server: Server<'_>| {
+                let cluster = server.start_with(members, Vec::new(), setting.tls(stage)?)?;
+                Measure::prepare(cluster, stage, &setting.scale)
+            };
+            let servers = setting.in_order(if self.has_equal_rates { 0 } else { round });
+            let mut sides = Vec::from_iter(servers.into_iter().map(|it| (it.side, prepare(it))));
             for (side, measure) in &mut sides {
                 self.run_facts(setting, *side, measure, &mut lines);
             }
@@ -438,17 +438,6 @@ impl Plan {
         lines
     }
 
-    fn prepare<'a>(
-        &self,
-        setting: &'a Setting,
-        side: Side,
-        binary: &Path,
-    ) -> Result<Measure<'a>, String> {
-        let more = (Vec::new(), setting.tls(self.stage)?);
-        let cluster = Cluster::start_with(side, binary, (&setting.data, self.members), more)?;
-        Measure::prepare(cluster, self.stage, &setting.scale)
-    }
-
     fn blank_lines(&self, setting: &Setting) -> Vec<Line> {
         let rows = self.rows.iter().map(|row| {
             let paced = self.has_equal_rates || row.is_paced(&setting.scale);
@@ -462,15 +451,14 @@ impl Plan {
         });
         let facts =
             self.facts.iter().map(|fact| (fact.id(), fact.title().to_owned(), Kind::Fact(*fact)));
-        rows.chain(facts)
-            .map(|(id, title, kind)| Line {
-                id: id.to_owned(),
-                title,
-                members: self.members,
-                kind,
-                pairs: Pairs::default(),
-            })
-            .collect()
+        let line = |(id, title, kind)| Line {
+            id,
+            title,
+            members: self.members,
+            kind,
+            pairs: Pairs::default(),
+        };
+        rows.chain(facts).map(line).collect()
     }
 
     /// The title of a row, with the lower bound for its median latency if it has one.
@@ -511,21 +499,17 @@ impl Plan {
 
 /// The result of a run in a few words.
 fn in_words(run: &Run) -> String {
-    match run {
-        Err(what) => format!("failed: {what}"),
-        Ok(sample) => {
-            let get = |metric| render::table::number_text(sample.get(metric).unwrap_or_default());
-            let errors = match sample.errors.first() {
-                Some(what) => format!("  ERROR {what}"),
-                None => String::new(),
-            };
-            if let Some(value) = sample.get(Metric::Value) {
-                return format!("{}{errors}", render::table::number_text(value));
-            }
-            let (rate, p99, cpu) = (get(Metric::Throughput), get(Metric::P99), get(Metric::Cpu));
-            format!("{rate}/s, p99 {p99} us, CPU {cpu} us{errors}")
-        }
+    let sample = match run {
+        Ok(sample) => sample,
+        Err(what) => return format!("failed: {what}"),
+    };
+    let get = |metric| render::table::number_text(sample.get(metric).unwrap_or_default());
+    let errors = sample.errors.first().map_or(String::new(), |what| format!("  ERROR {what}"));
+    if sample.get(Metric::Value).is_some() {
+        return get(Metric::Value) + &errors;
     }
+    let (rate, p99, cpu) = (get(Metric::Throughput), get(Metric::P99), get(Metric::Cpu));
+    format!("{rate}/s, p99 {p99} us, CPU {cpu} us{errors}")
 }
 
 #[cfg(test)]
@@ -567,7 +551,7 @@ mod tests {
             scale: Scale::QUICK,
             begun: Instant::now(),
         };
-        let first = |round| setting.in_order(round)[0].0;
+        let first = |round| setting.in_order(round)[0].side;
         assert_eq!([first(0), first(1), first(2)], [Side::Etcd, Side::Holdfast, Side::Etcd]);
     }
 }

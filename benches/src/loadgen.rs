@@ -259,16 +259,11 @@ pub(crate) fn run_and_announce(config: &Config, announce: impl FnOnce()) -> Resu
         };
         let handles: Vec<_> = (0..threads).map(start).collect();
         let before = time_run(config, &shared, threads, announce);
+        let parts: Result<Vec<_>, _> = handles.into_iter().map(|it| it.join()).collect();
         let mut tally = Tally::default();
-        let mut failed = None;
-        for handle in handles {
-            match handle.join().map_err(|_| "a thread of the generator panicked".to_owned())? {
-                Ok(part) => tally.add(part),
-                Err(what) => failed = Some(what),
-            }
-        }
-        if let Some(what) = failed {
-            return Err(what);
+        // The error of the last thread is reported.
+        for part in parts.map_err(|_| "a thread of the generator panicked")?.into_iter().rev() {
+            tally.add(part?);
         }
         let Timed { begin, usage, after, threads } = before?;
         let after = after.map_or_else(|| Usage::of(&config.pids), Ok)?;
@@ -309,16 +304,12 @@ fn time_run(
         announce();
         let usage = Usage::of(&config.pids)?;
         let threads = ThreadTimes::of(&config.pids);
-        let after = match config.total() {
-            Some(_) => None,
-            None => {
-                std::thread::sleep(seconds(config.duration));
-                Some(Usage::of(&config.pids)?)
-            }
-        };
-        let threads =
-            after.map(|_| ThreadTimes::of(&config.pids).since(&threads)).unwrap_or_default();
-        Ok(Timed { begin, usage, after, threads })
+        if config.total().is_some() {
+            return Ok(Timed { begin, usage, after: None, threads: BTreeMap::new() });
+        }
+        std::thread::sleep(seconds(config.duration));
+        let after = Some(Usage::of(&config.pids)?);
+        Ok(Timed { begin, usage, after, threads: ThreadTimes::of(&config.pids).since(&threads) })
     });
     if timed.is_err() {
         shared.broken.store(true, Relaxed);

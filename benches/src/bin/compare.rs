@@ -12,18 +12,12 @@ use std::process::ExitCode;
 use clap::Parser;
 use holdfast_benches::compare::{Options, run};
 use holdfast_jepsen::harness::kill_all_at_exit;
+use holdfast_jepsen::runs::verdict;
 
 fn main() -> ExitCode {
     let options = Options::parse();
     if let Err(cause) = kill_all_at_exit() {
         eprintln!("sh does not start, so servers may outlive a kill of this program: {cause}");
     }
-    match run(&options) {
-        Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => ExitCode::FAILURE,
-        Err(cause) => {
-            eprintln!("compare: {cause}");
-            ExitCode::from(2)
-        }
-    }
+    verdict("compare: ", run(&options))
 }

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use holdfast_benches::loadgen::{Config, run};
+use holdfast_jepsen::runs::verdict;
 
 #[derive(Parser)]
 struct Options {
@@ -17,22 +18,17 @@ struct Options {
 
 fn main() -> ExitCode {
     let options = Options::parse();
-    match run(&options.config) {
-        Ok(report) => {
-            if options.json {
-                println!("{}", report.json());
-            } else {
-                println!("{report}");
-                for (nth, cell) in report.tally.timeline.iter().enumerate() {
-                    let (time, worst) = (nth as f64 / 10.0, cell.worst as f64 / 1e6);
-                    println!("{time:>6.1} s  {:>8} calls  worst {worst:>9.3} ms", cell.count);
-                }
+    let has_passed = run(&options.config).map(|report| {
+        if options.json {
+            println!("{}", report.json());
+        } else {
+            println!("{report}");
+            for (nth, cell) in report.tally.timeline.iter().enumerate() {
+                let (time, worst) = (nth as f64 / 10.0, cell.worst as f64 / 1e6);
+                println!("{time:>6.1} s  {:>8} calls  worst {worst:>9.3} ms", cell.count);
             }
-            if report.errors() == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
         }
-        Err(cause) => {
-            eprintln!("loadgen: {cause}");
-            ExitCode::from(2)
-        }
-    }
+        report.errors() == 0
+    });
+    verdict("loadgen: ", has_passed)
 }

@@ -6,14 +6,23 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 pub(crate) use holdfast_jepsen::harness::Side;
 use holdfast_jepsen::harness::{self, Folder, Signal};
 
-use crate::loadgen::{self, Tls};
+use crate::loadgen::{self, Config, Report, Tls};
 
 pub(crate) const LARGE_QUOTA: &str = "--quota-backend-bytes=68719476736";
+
+/// The program of one side, and the folder below which its clusters keep their data.
+#[derive(Clone, Copy)]
+pub(crate) struct Server<'a> {
+    pub side: Side,
+    pub binary: &'a Path,
+    pub data: &'a Path,
+}
 
 pub(crate) struct Cluster {
     side: Side,
@@ -24,81 +33,55 @@ pub(crate) struct Cluster {
     endpoints: Vec<SocketAddr>,
 }
 
-impl Cluster {
-    /// Starts `count` new members with empty folders below `data`, and waits until they answer.
-    ///
-    /// # Errors
-    /// A binary that does not start, or servers that do not answer.
-    pub(crate) fn start(
-        side: Side,
-        binary: &Path,
-        data: &Path,
-        count: usize,
-    ) -> Result<Cluster, String> {
-        Cluster::start_with(side, binary, (data, count), (Vec::new(), None))
+impl Server<'_> {
+    /// Starts `count` new members with empty folders, and waits until they answer.
+    pub(crate) fn start(self, count: usize) -> Result<Cluster, String> {
+        self.start_with(count, Vec::new(), None)
     }
 
-    /// Like [`Cluster::start`], with a quota of 64 GiB instead of 8 GiB.
-    ///
-    /// # Errors
-    /// As [`Cluster::start`].
-    pub(crate) fn start_large(
-        side: Side,
-        binary: &Path,
-        data: &Path,
-        count: usize,
-    ) -> Result<Cluster, String> {
-        Cluster::start_with(side, binary, (data, count), (vec![LARGE_QUOTA.to_owned()], None))
+    /// Like [`Server::start`], with a quota of 64 GiB instead of 8 GiB.
+    pub(crate) fn start_large(self, count: usize) -> Result<Cluster, String> {
+        self.start_with(count, vec![LARGE_QUOTA.to_owned()], None)
     }
 
-    /// Like [`Cluster::start`], with further flags, and over TLS if there are certificates.
-    ///
-    /// # Errors
-    /// As [`Cluster::start`].
+    /// Like [`Server::start`], with further flags, and over TLS if there are certificates.
     pub(crate) fn start_with(
-        side: Side,
-        binary: &Path,
-        (data, count): (&Path, usize),
-        (flags, tls): (Vec<String>, Option<Tls>),
-    ) -> Result<Cluster, String> {
-        let mut cluster = Cluster::place(side, binary, data, count, flags, tls)?;
-        cluster.restart()?;
-        Ok(cluster)
-    }
-
-    /// Starts one member on the data that `restore` makes. `restore` gets the flags that name the
-    /// member and its cluster.
-    ///
-    /// # Errors
-    /// As [`Cluster::start`], and those of `restore`.
-    pub(crate) fn restored(
-        side: Side,
-        binary: &Path,
-        (data, flags): (&Path, Vec<String>),
-        restore: &dyn Fn(&[String]) -> Result<(), String>,
-    ) -> Result<Cluster, String> {
-        let mut cluster = Cluster::place(side, binary, data, 1, flags, None)?;
-        restore(&cluster.members.identity(0))?;
-        cluster.restart()?;
-        Ok(cluster)
-    }
-
-    /// Chooses folders and addresses. Nothing runs yet.
-    fn place(
-        side: Side,
-        binary: &Path,
-        data: &Path,
+        self,
         count: usize,
         flags: Vec<String>,
         tls: Option<Tls>,
     ) -> Result<Cluster, String> {
-        let folder = Folder::replacing(&data.join(side.name()))?;
-        let mut members = harness::Cluster::for_comparison(binary, folder, count)?;
-        members.layout.flags.extend(flags);
+        let mut cluster = self.place(count, flags)?;
         if let Some(tls) = tls {
-            members.use_tls(tls);
+            cluster.members.use_tls(tls);
         }
-        Ok(Cluster { side, members, leader: 0, endpoints: Vec::new() })
+        cluster.restart().map(|_| cluster)
+    }
+
+    /// Chooses folders and addresses. Nothing runs until [`Cluster::restart`].
+    pub(crate) fn place(self, count: usize, flags: Vec<String>) -> Result<Cluster, String> {
+        let folder = Folder::replacing(&self.data.join(self.side.name()))?;
+        let mut members = harness::Cluster::for_comparison(self.binary, folder, count)?;
+        members.layout.flags.extend(flags);
+        Ok(Cluster { side: self.side, members, leader: 0, endpoints: Vec::new() })
+    }
+
+    /// This side's `etcdctl` or `etcdutl`.
+    pub(crate) fn tool(self, name: &str) -> Command {
+        self.side.tool(self.binary, name)
+    }
+}
+
+impl Cluster {
+    /// The flags that name the first member and its cluster, for a restore.
+    pub(crate) fn identity(&self) -> Vec<String> {
+        self.members.identity(0)
+    }
+
+    /// Runs a load on all members, and measures their processes.
+    pub(crate) fn drive(&self, config: Config) -> Result<Report, String> {
+        let (endpoints, tls) = (self.endpoints.clone(), self.tls().cloned());
+        loadgen::run(&Config { endpoints, tls, pids: self.pids(), ..config })
     }
 
     /// Starts the processes that do not run, on the existing data. Returns the time from the first
@@ -175,8 +158,7 @@ impl Cluster {
     /// # Errors
     /// The process does not end.
     pub(crate) fn await_leader_end(&mut self) -> Result<(), String> {
-        self.members.blocking_wait_for_end(self.leader)?;
-        Ok(())
+        Ok(self.members.blocking_wait_for_end(self.leader).map(drop)?)
     }
 
     /// Ends the processes with a signal. TERM lets them shut down, KILL does not.

@@ -29,7 +29,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use super::cluster::Side;
+use super::cluster::Server;
 use super::rows::is_named;
 use super::{Options, Setting, joined, write};
 use crate::loadgen::Tls;
@@ -58,14 +58,12 @@ pub(super) fn run(options: &Options, setting: &Setting) -> Result<bool, String> 
     let time = options.time_or(if options.quick { 120.0 } else { 5_400.0 })?;
     let run = Run { options, setting, size, tls: Tls::provide(&setting.certificates)? };
     let snapshot = run.snapshot()?;
-    for (side, binary) in &setting.sides {
-        if is_named(side.name(), &options.rows) {
-            // Empty the file, so that the report does not use an old record if this run fails early.
-            write(options, &Record::file_name(*side), "")?;
-            let record = run.measure(*side, binary, &snapshot, time)?;
-            let text = serde_json::to_string(&record).map_err(|error| error.to_string())?;
-            write(options, &Record::file_name(*side), &text)?;
-        }
+    for server in setting.servers().filter(|it| is_named(it.side.name(), &options.rows)) {
+        // Empty the file, so that the report does not use an old record if this run fails early.
+        write(options, &Record::file_name(server.side), "")?;
+        let record = run.measure(server, &snapshot, time)?;
+        let text = serde_json::to_string(&record).map_err(|error| error.to_string())?;
+        write(options, &Record::file_name(server.side), &text)?;
     }
     report::write_all(options, size, time.as_secs_f64())
 }
@@ -83,7 +81,8 @@ impl Run<'_> {
         let Size { nodes, pods } = self.size;
         let file = self.options.out.join(format!("control-plane-{nodes}-{pods}.db"));
         if !file.exists() {
-            let mut plane = self.start(Side::Holdfast, &self.options.holdfast, None)?;
+            let holdfast = self.setting.servers().last().expect("Holdfast is always a side");
+            let mut plane = self.start(holdfast, None)?;
             workload::create_cell(plane.programs.api(), self.size)?;
             self.wait_until_ready(&mut plane, self.size.cell())?;
             let Plane { programs, store, .. } = plane;
@@ -96,10 +95,10 @@ impl Run<'_> {
         Ok(file)
     }
 
-    fn start(&self, side: Side, binary: &Path, snapshot: Option<&Path>) -> Result<Plane, String> {
-        self.setting.say(&format!("starting the control plane on {}", side.name()));
-        let logs = self.options.out.join(format!("control-plane-{}-logs", side.name()));
-        let mut store = Store::place(side, binary, self, &logs)?;
+    fn start(&self, server: Server<'_>, snapshot: Option<&Path>) -> Result<Plane, String> {
+        self.setting.say(&format!("starting the control plane on {}", server.side.name()));
+        let logs = self.options.out.join(format!("control-plane-{}-logs", server.side.name()));
+        let mut store = Store::place(server, self, &logs)?;
         store.begin(snapshot)?;
         let programs = Programs::start(&store.client_urls(), self, store.folder(), &logs)?;
         Ok(Plane { programs, store, recorder: Recorder::default() })
@@ -127,12 +126,11 @@ impl Run<'_> {
 
     fn measure(
         &self,
-        side: Side,
-        binary: &Path,
+        server: Server<'_>,
         snapshot: &Path,
         time: Duration,
     ) -> Result<Record, String> {
-        let mut plane = self.start(side, binary, Some(snapshot))?;
+        let mut plane = self.start(server, Some(snapshot))?;
         plane.programs.wait_for_leaders()?;
         self.wait_until_ready(&mut plane, self.size)?;
         // Let the controllers finish the pass over all objects that follows their start.

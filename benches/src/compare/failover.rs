@@ -6,13 +6,12 @@
 //!
 //! Worked example: `compare failover --rounds 5 --rows kill`.
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use serde_json::json;
 
-use super::cluster::{Cluster, Side};
+use super::cluster::{Cluster, Server, Side};
 use super::render::svg;
 use super::render::svg::{Anchor, Svg};
 use super::rows::is_named;
@@ -64,12 +63,12 @@ pub(crate) fn run(options: &Options, setting: &Setting) -> Result<bool, String> 
     let (mut good, mut results) = (true, Vec::new());
     for (id, title, signal) in ENDS.iter().filter(|(id, ..)| is_named(id, &options.rows)) {
         let mut first_rounds = Vec::new();
-        for (side, binary) in &setting.sides {
-            let rounds = measure(setting, *side, binary, *signal, options.rounds());
-            let rounds = match rounds {
+        for server in setting.servers() {
+            let (side, name) = (server.side, server.side.name());
+            let rounds = match measure(setting, server, *signal, options.rounds()) {
                 Ok(rounds) => rounds,
                 Err(what) => {
-                    setting.say(&format!("{id}, {}: failed: {what}", side.name()));
+                    setting.say(&format!("{id}, {name}: failed: {what}"));
                     good = false;
                     continue;
                 }
@@ -77,14 +76,13 @@ pub(crate) fn run(options: &Options, setting: &Setting) -> Result<bool, String> 
             let pauses = || rounds.iter().map(Round::pause);
             let errors: usize = rounds.iter().map(|round| round.errors.len()).sum();
             let Summary { median, high, .. } = Summary::of(pauses()).ok_or("no round")?;
-            let name = side.name();
             let (median_ms, high_ms) = (median * 1e3, high * 1e3);
             text.push_str(&format!(
                 "| {title} | {name} | {median_ms:.0} ms | {high_ms:.0} ms | {errors} |\n"
             ));
             let pauses: Vec<f64> = pauses().collect();
             results.push(json!({ "end": id, "side": name, "pauses": pauses, "errors": errors }));
-            first_rounds.extend(rounds.into_iter().next().map(|round| (*side, round)));
+            first_rounds.extend(rounds.into_iter().next().map(|round| (side, round)));
         }
         write(options, &format!("failover-{id}.svg"), &picture(title, &first_rounds))?;
     }
@@ -96,19 +94,18 @@ pub(crate) fn run(options: &Options, setting: &Setting) -> Result<bool, String> 
 
 fn measure(
     setting: &Setting,
-    side: Side,
-    binary: &Path,
+    server: Server<'_>,
     signal: Signal,
     rounds: u32,
 ) -> Result<Vec<Round>, String> {
-    let mut cluster = Cluster::start(side, binary, &setting.data, 3)?;
+    let mut cluster = server.start(3)?;
     let mut measured = Vec::new();
     for nth in 1..=rounds {
         std::thread::sleep(SETTLE);
         cluster.find_leader()?;
         let round = put_around(&cluster, signal)?;
         let (pause, errors) = (round.pause() * 1e3, round.errors.join("; "));
-        setting.say(&format!("{}, round {nth}: {pause:.0} ms {errors}", side.name()));
+        setting.say(&format!("{}, round {nth}: {pause:.0} ms {errors}", server.side.name()));
         measured.push(round);
         if signal == Signal::STOP {
             cluster.go_on()?;

@@ -92,9 +92,8 @@ mod tests {
 
     #[test]
     fn two_single_member_rows_have_a_limit_and_measuring_it_leaves_no_file() {
-        let data = std::env::temp_dir().join(format!("holdfast-limit-{}", std::process::id()));
-        fs::create_dir_all(&data).expect("a folder can be made");
-        let limits = ROWS.iter().filter_map(|row| of_row(row.id, 1, &data));
+        let data = tempfile::tempdir().expect("a folder can be made");
+        let limits = ROWS.iter().filter_map(|row| of_row(row.id, 1, data.path()));
         assert_eq!(limits.collect::<io::Result<Vec<_>>>().expect("they are measured").len(), 2);
         fs::remove_dir(&data).expect("it is empty");
     }

@@ -4,25 +4,17 @@ use std::fs;
 
 /// Facts about the machine, as names and values. Unreadable ones are left out.
 pub(super) fn describe() -> Vec<(&'static str, String)> {
-    let mut said = Vec::new();
-    let cpuinfo = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
-    if let Some(model) = field(&cpuinfo, "model name") {
-        said.push(("processor", model));
-    }
+    let read = |file: &str| fs::read_to_string(format!("/proc/{file}")).ok();
     let cores = std::thread::available_parallelism().map_or(0, std::num::NonZero::get);
-    said.push(("cores", cores.to_string()));
-    let memory = fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    if let Some(total) = field(&memory, "MemTotal") {
-        said.push(("memory", total));
-    }
-    if let Ok(kernel) = fs::read_to_string("/proc/sys/kernel/osrelease") {
-        said.push(("kernel", kernel.trim().to_owned()));
-    }
-    if let Ok(load) = fs::read_to_string("/proc/loadavg") {
-        let averages: Vec<_> = load.split_whitespace().take(3).collect();
-        said.push(("load_at_start", averages.join(" ")));
-    }
-    said
+    let averages = |load: String| Vec::from_iter(load.split_whitespace().take(3)).join(" ");
+    let facts = [
+        ("processor", read("cpuinfo").and_then(|text| field(&text, "model name"))),
+        ("cores", Some(cores.to_string())),
+        ("memory", read("meminfo").and_then(|text| field(&text, "MemTotal"))),
+        ("kernel", read("sys/kernel/osrelease").map(|kernel| kernel.trim().to_owned())),
+        ("load_at_start", read("loadavg").map(averages)),
+    ];
+    facts.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
 }
 
 fn field(text: &str, name: &str) -> Option<String> {

@@ -7,9 +7,9 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use super::cluster::Cluster;
-use super::disk;
 use super::rows::{Beside, Fact, Row, Scale, Stage};
 use super::stats::{Metric, Run, Sample};
+use super::{disk, joined};
 use crate::loadgen::null::Null;
 use crate::loadgen::{self, Config, Op, Report, Tls, Usage};
 
@@ -46,8 +46,8 @@ impl<'a> Measure<'a> {
         let before = Usage::of(&self.cluster.pids())?;
         for config in loads {
             let keys = config.keys as f64;
-            let report =
-                self.drive(config)?.without_errors().map_err(|what| format!("load: {what}"))?;
+            let report = self.cluster.drive(config)?.without_errors();
+            let report = report.map_err(|what| format!("load: {what}"))?;
             self.revision = report.tally.revision;
             self.facts.push((Fact::Load, keys / report.seconds));
         }
@@ -65,13 +65,6 @@ impl<'a> Measure<'a> {
         self.stage.loads(self.scale).last().map_or(1, |config| config.keys)
     }
 
-    fn drive(&self, mut config: Config) -> Result<Report, String> {
-        config.endpoints = self.cluster.endpoints().to_vec();
-        config.tls = self.cluster.tls().cloned();
-        config.pids = self.cluster.pids();
-        loadgen::run(&config)
-    }
-
     /// Measures a row. `rate` paces the calls of a row that has no rate of its own.
     pub(crate) fn row_at(&mut self, row: &Row, rate: Option<f64>) -> Run {
         self.cluster.check_alive()?;
@@ -86,17 +79,13 @@ impl<'a> Measure<'a> {
         config.rate = rate.filter(|_| !row.is_paced(self.scale)).unwrap_or(config.rate);
         let (report, beside) = std::thread::scope(|scope| {
             let beside = scope.spawn(|| self.beside(row.beside, &config));
-            (self.drive(config.clone()), beside.join())
+            (self.cluster.drive(config.clone()), joined(beside))
         });
         self.cluster.check_alive()?;
         let report = report?;
         self.revision = self.revision.max(report.tally.revision);
         let mut sample = sample_of(&report, row);
-        match beside {
-            Ok(Ok(())) => {}
-            Ok(Err(what)) => sample.errors.push(format!("beside: {what}")),
-            Err(_) => sample.errors.push("beside: a panic".to_owned()),
-        }
+        sample.errors.extend(beside.err().map(|what| format!("beside: {what}")));
         Ok(sample)
     }
 
@@ -117,7 +106,7 @@ impl<'a> Measure<'a> {
                 Config { revision, physical, ..Config::new(Op::Compact, &[]) }
             }
         };
-        match self.drive(config)?.without_errors()?.tally.misses {
+        match self.cluster.drive(config)?.without_errors()?.tally.misses {
             0 => Ok(()),
             misses => Err(format!("{misses} ranges were not whole")),
         }
@@ -168,7 +157,7 @@ pub(crate) fn null_throughput(row: &Row, scale: &Scale, tls: Option<Tls>) -> Res
     let mut config = Config { tls, reconnect: 0.0, ..row.config(scale) };
     config.duration = scale.seconds * NULL_SHARE;
     config.warmup = config.duration / 3.0;
-    let null = Null::start(&config)?;
+    let null = Null::start(&config).map_err(|error| format!("null server: {error}"))?;
     config.endpoints = vec![null.address()];
     let report = loadgen::run(&config)?.without_errors();
     report.map(|report| report.per_second()).map_err(|what| format!("null server: {what}"))
@@ -182,14 +171,11 @@ fn sample_of(report: &Report, row: &Row) -> Sample {
     let at =
         |share| us(if by_event { report.event_quantile(share) } else { report.quantile(share) });
     let throughput = if by_event { report.events_per_second() } else { report.per_second() };
-    let mut errors: Vec<_> =
-        report.tally.errors.iter().map(|(what, count)| format!("{count} x {what}")).collect();
-    if row.must_find() && report.tally.misses > 0 {
-        errors.push(format!("{} reads did not find what is there", report.tally.misses));
-    }
+    let mut errors = report.complaints(row.must_find());
     if report.tally.counted == 0 {
         errors.push("no call ended inside the measured time".to_owned());
     }
+    let per_call = |(name, seconds): (&String, &f64)| (name.clone(), seconds * 1e6 / each);
     let others = report.usage.machine_cpu - report.usage.cpu - report.usage.own_cpu;
     Sample {
         values: vec![
@@ -203,10 +189,6 @@ fn sample_of(report: &Report, row: &Row) -> Sample {
         ],
         errors,
         other_cores: (others / report.seconds).max(0.0),
-        thread_cpu: report
-            .thread_seconds
-            .iter()
-            .map(|(name, seconds)| (name.clone(), seconds * 1e6 / each))
-            .collect(),
+        thread_cpu: report.thread_seconds.iter().map(per_call).collect(),
     }
 }

@@ -24,7 +24,7 @@ use super::cluster::Side;
 use super::render::table::number_text;
 use super::rows::is_named;
 use super::stats::{Metric, Pairs, Sample};
-use super::{Options, Setting, write};
+use super::{Options, Setting, as_list, write};
 use measure::{Measured, ROWS, Row, Size, Store};
 
 /// The default number of pods and the default seconds of a run, without and with `--quick`.
@@ -49,10 +49,7 @@ impl Line {
     fn push(&mut self, nth_size: usize, side: Side, run: &Result<Measured, String>) {
         for (nth, pairs) in self.runs[nth_size].iter_mut().enumerate() {
             let sample = |measured: &Measured| Sample {
-                values: measured.values[nth]
-                    .map(|value| (Metric::Value, value))
-                    .into_iter()
-                    .collect(),
+                values: Vec::from_iter(measured.values[nth].map(|value| (Metric::Value, value))),
                 errors: measured.errors.clone(),
                 ..Sample::default()
             };
@@ -106,8 +103,7 @@ pub(crate) fn run(options: &Options, setting: &Setting) -> Result<bool, String> 
     }
     let text: String = all.iter().map(|line| table::text(line, sizes, &setting.disk)).collect();
     println!("{text}");
-    let said: String = machine.iter().map(|(name, value)| format!("- {name}: {value}\n")).collect();
-    write(options, "million.md", &format!("{said}{text}"))?;
+    write(options, "million.md", &(as_list(&machine) + &text))?;
     let rows = Value::from_iter(all.iter().map(|line| table::json(line, sizes)));
     let results = json!({ "machine": Value::from_iter(machine), "rows": rows });
     write(options, "million.json", &format!("{results:#}\n"))?;
@@ -126,9 +122,9 @@ impl Round {
         let (Size { members, objects, .. }, nth) = (self.size, self.round + 1);
         setting.say(&format!("{objects} pods, members: {members}, round {nth}"));
         let mut sides = Vec::new();
-        for (side, binary) in setting.in_order(self.round) {
-            setting.say(&format!("  loading {}", side.name()));
-            sides.push((side, Store::load(side, binary, &setting.data, self.size)));
+        for server in setting.in_order(self.round) {
+            setting.say(&format!("  loading {}", server.side.name()));
+            sides.push((server.side, Store::load(server, self.size)));
         }
         for line in lines {
             for _ in 0..self.turns {

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::cluster::Side;
 use super::disk::Disk;
 use super::rows::Fact;
-use super::stats::{Metric, Pairs, Refusal, Run, Sample, Summary};
+use super::stats::{Metric, Pairs, Refusal, Run, Summary};
 
 /// A run counts as disturbed if other processes use at least this many cores.
 const NOISY_CORES: f64 = 0.2;
@@ -29,7 +29,7 @@ pub(crate) enum Kind {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Line {
-    pub id: String,
+    pub id: &'static str,
     pub title: String,
     /// The number of members on each side.
     pub members: usize,
@@ -121,11 +121,7 @@ impl Line {
 
     /// The cores that other processes used, in the run that they disturbed most.
     fn others(&self) -> f64 {
-        self.samples().map(|sample| sample.other_cores).fold(0.0, f64::max)
-    }
-
-    fn samples(&self) -> impl Iterator<Item = &Sample> {
-        self.pairs.etcd.iter().chain(&self.pairs.holdfast).flatten()
+        self.pairs.all().flatten().map(|sample| sample.other_cores).fold(0.0, f64::max)
     }
 
     fn json(&self, disk: &Disk) -> Value {
@@ -177,7 +173,7 @@ impl Outcome {
     /// Whether all runs of both sides were free of errors.
     pub(crate) fn is_good(&self) -> bool {
         let good = |run: &Run| run.as_ref().is_ok_and(|sample| sample.errors.is_empty());
-        self.lines.iter().all(|line| line.pairs.etcd.iter().chain(&line.pairs.holdfast).all(good))
+        self.lines.iter().all(|line| line.pairs.all().all(good))
     }
 
     /// A warning that the results may be due to chance, if there is reason for one.
@@ -216,6 +212,7 @@ impl Outcome {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::compare::stats::Sample;
 
     fn line(paced: bool, metric: Metric, etcd: [f64; 2], holdfast: [f64; 2]) -> Line {
         let runs = |values: [f64; 2]| {
@@ -223,7 +220,7 @@ mod tests {
             values.map(run).to_vec()
         };
         Line {
-            id: "row".to_owned(),
+            id: "row",
             title: "a row".to_owned(),
             members: 1,
             kind: Kind::Row { paced, null: Some(100.0) },

@@ -4,16 +4,13 @@
 //! Some lines should be flat: the cost of a put over the number of keys or of watchers of other
 //! keys, and the cost of a count over the number of keys.
 
-use std::path::Path;
-
 use serde_json::{Value, json};
 
-use super::cluster::{Cluster, Side};
+use super::cluster::{Cluster, Server, Side};
 use super::render::chart::{Chart, Series};
-use super::render::svg;
 use super::rows::{Scale, is_named};
 use super::{Options, Setting, write};
-use crate::loadgen::{self, Config, Op, Report, Usage};
+use crate::loadgen::{Config, Op, Report, Usage};
 
 /// A quantity of a sweep: its name in files, and the label of its axis.
 type Quantity = (&'static str, &'static str);
@@ -35,8 +32,7 @@ struct Sweep {
 
 struct Point<'a> {
     setting: &'a Setting,
-    side: Side,
-    binary: &'a Path,
+    server: Server<'a>,
     x: u64,
 }
 
@@ -129,12 +125,12 @@ pub(crate) fn draw(options: &Options, setting: &Setting) -> Result<bool, String>
         let lines = setting.sides.iter().map(|(side, _)| (*side, Vec::new()));
         let mut lines: Vec<Measured> = lines.collect();
         for (round, x) in points.iter().copied().enumerate() {
-            for (side, binary) in setting.in_order(round as u32) {
-                let measured = (sweep.measure)(&Point { setting, side, binary, x });
-                let (id, name) = (sweep.id, side.name());
+            for server in setting.in_order(round as u32) {
+                let measured = (sweep.measure)(&Point { setting, server, x });
+                let (id, name) = (sweep.id, server.side.name());
                 setting.say(&format!("{id} {x}, {name}: {measured:.1?}"));
                 good &= measured.is_ok();
-                let line = lines.iter_mut().find(|(known, _)| *known == side);
+                let line = lines.iter_mut().find(|(known, _)| *known == server.side);
                 if let (Ok(values), Some((_, line))) = (measured, line) {
                     line.push((x, values));
                 }
@@ -152,8 +148,7 @@ pub(crate) fn draw(options: &Options, setting: &Setting) -> Result<bool, String>
 fn write_charts(options: &Options, sweep: &Sweep, lines: &[Measured]) -> Result<(), String> {
     for (nth, (name, y_label)) in sweep.quantities.iter().enumerate() {
         let series = lines.iter().map(|(side, points)| Series {
-            name: side.name(),
-            colour: svg::colour(*side),
+            side: *side,
             points: points.iter().map(|(x, values)| (*x as f64, values[nth])).collect(),
         });
         let (title, x_label) = (sweep.title, sweep.x_label);
@@ -176,36 +171,21 @@ fn json(sweep: &Sweep, lines: &[Measured]) -> Value {
 }
 
 impl Point<'_> {
-    fn cluster(&self, members: usize) -> Result<Cluster, String> {
-        Cluster::start(self.side, self.binary, &self.setting.data, members)
-    }
-
     /// The settings for 64 clients, which callers adjust.
     fn config(&self, op: Op) -> Config {
-        let scale = &self.setting.scale;
-        Config {
-            conns: 8,
-            inflight: 8,
-            warmup: scale.warmup,
-            duration: scale.seconds,
-            keys: scale.keys,
-            ..Config::new(op, &[])
-        }
-    }
-
-    /// Runs a load. Fails if an answer was wrong.
-    fn drive(&self, cluster: &mut Cluster, mut config: Config) -> Result<Report, String> {
-        config.endpoints = cluster.endpoints().to_vec();
-        config.pids = cluster.pids();
-        let report = loadgen::run(&config)?;
-        cluster.check_alive()?;
-        report.without_errors()
+        self.setting.scale.config(op, (8, 8))
     }
 
     fn puts(&self, config: Config, members: usize) -> Result<Report, String> {
-        let mut cluster = self.cluster(members)?;
-        self.drive(&mut cluster, config)
+        drive(&mut self.server.start(members)?, config)
     }
+}
+
+/// Runs a load. Fails if an answer was wrong.
+fn drive(cluster: &mut Cluster, config: Config) -> Result<Report, String> {
+    let report = cluster.drive(config)?;
+    cluster.check_alive()?;
+    report.without_errors()
 }
 
 fn us(report: &Report, share: f64) -> f64 {
@@ -238,30 +218,22 @@ fn value_size(point: &Point<'_>) -> Result<Vec<f64>, String> {
 }
 
 fn keys(point: &Point<'_>) -> Result<Vec<f64>, String> {
-    let mut cluster = Cluster::start_large(point.side, point.binary, &point.setting.data, 1)?;
+    let mut cluster = point.server.start_large(1)?;
     let before = Usage::of(&cluster.pids())?;
     let keys = point.x;
     let load = Config { keys, conns: 2, inflight: 4, ..Config::new(Op::Load, &[]) };
-    point.drive(&mut cluster, load)?;
+    drive(&mut cluster, load)?;
     let after = Usage::of(&cluster.pids())?;
     let memory = after.resident.saturating_sub(before.resident) as f64 / keys as f64;
-    let put = point.drive(&mut cluster, Config { keys, ..point.config(Op::Put) })?;
-    let get = point.drive(&mut cluster, Config { keys, ..point.config(Op::Range) })?;
-    let count = Config {
-        keys,
-        span: keys,
-        count_only: true,
-        conns: 1,
-        inflight: 1,
-        ..point.config(Op::Range)
-    };
-    let count = match point.drive(&mut cluster, count.clone())? {
+    let put = drive(&mut cluster, Config { keys, ..point.config(Op::Put) })?;
+    let get = drive(&mut cluster, Config { keys, ..point.config(Op::Range) })?;
+    let count = Config { keys, span: keys, count_only: true, ..point.config(Op::Range) };
+    let one_client = Config { conns: 1, inflight: 1, ..count };
+    let mut count = drive(&mut cluster, one_client.clone())?;
+    if count.tally.counted == 0 {
         // No call ended within the run's duration, so measure a fixed number of calls instead.
-        report if report.tally.counted == 0 => {
-            point.drive(&mut cluster, Config { calls: Some(3), ..count })?
-        }
-        report => report,
-    };
+        count = drive(&mut cluster, Config { calls: Some(3), ..one_client })?;
+    }
     if get.tally.misses + count.tally.misses > 0 {
         return Err("reads did not find what is there".to_owned());
     }
@@ -281,7 +253,7 @@ fn written(point: &Point<'_>, cluster: &mut Cluster) -> Result<f64, String> {
         seed: 2, // other keys than the earlier puts had
         ..point.config(Op::Put)
     };
-    let report = point.drive(cluster, config)?;
+    let report = drive(cluster, config)?;
     Ok(report.usage.written as f64 / report.tally.counted.max(1) as f64)
 }
 

@@ -36,6 +36,12 @@ impl Scale {
         many_keys: 200_000,
         settle: 0.5,
     };
+
+    /// A load with these times and keys, and with so many connections and calls on each.
+    pub(crate) fn config(&self, op: Op, (conns, inflight): (u16, u16)) -> Config {
+        let Scale { seconds: duration, warmup, keys, .. } = *self;
+        Config { conns, inflight, duration, warmup, keys, ..Config::new(op, &[]) }
+    }
 }
 
 /// A prepared database that several rows use. Each side starts anew for each stage of each round.
@@ -61,25 +67,12 @@ pub(crate) enum Stage {
 
 impl Stage {
     /// All stages, in the order in which they run.
-    pub(crate) const ALL: [Stage; 8] = [
-        Stage::Puts,
-        Stage::Reads,
-        Stage::Pods,
-        Stage::Watches,
-        Stage::Leases,
-        Stage::Stalls,
-        Stage::Many,
-        Stage::Tls,
-    ];
+    pub(crate) const ALL: [Stage; 8] = [Puts, Reads, Pods, Watches, Leases, Stalls, Many, Tls];
 
     /// The loads that write the stage's keys, one after the other.
     pub(crate) fn loads(self, scale: &Scale) -> Vec<Config> {
         let load = |keys| Config { keys, conns: 2, inflight: 4, ..Config::new(Op::Load, &[]) };
-        let pods = || {
-            let mut config = load(PODS);
-            as_pods(&mut config);
-            config
-        };
+        let pods = || load(PODS).with_pods();
         match self {
             Stage::Puts | Stage::Leases => Vec::new(),
             Stage::Reads => vec![load(scale.keys)],
@@ -120,14 +113,7 @@ pub(crate) struct Row {
 impl Row {
     /// The settings for the load generator, without endpoints and processes.
     pub(crate) fn config(&self, scale: &Scale) -> Config {
-        let mut config = Config {
-            conns: self.clients.0,
-            inflight: self.clients.1,
-            duration: scale.seconds,
-            warmup: scale.warmup,
-            keys: scale.keys,
-            ..Config::new(self.op, &[])
-        };
+        let mut config = scale.config(self.op, self.clients);
         (self.adjust)(&mut config, scale);
         config
     }
@@ -229,17 +215,16 @@ fn in_sequence(config: &mut Config, _: &Scale) {
     config.sequential = true;
 }
 
-/// Makes the keys and values those of pods.
-pub(super) fn as_pods(config: &mut Config) {
-    config.pods = true;
-    config.keys = PODS;
-    config.prefix = "/registry/pods/".to_owned();
-    (config.val_size, config.val_max) = (1024, 4096);
+impl Config {
+    /// Makes the keys and values those of ten thousand pods.
+    pub(super) fn with_pods(self) -> Config {
+        let prefix = "/registry/pods/".to_owned();
+        Config { pods: true, keys: PODS, prefix, val_size: 1024, val_max: 4096, ..self }
+    }
 }
 
 fn kubernetes(config: &mut Config, _: &Scale) {
-    as_pods(config);
-    (config.watchers, config.prev_kv, config.reconnect) = (4, true, 1.0);
+    *config = Config { watchers: 4, prev_kv: true, reconnect: 1.0, ..config.clone().with_pods() };
 }
 
 /// Sets up watches on all keys, and puts at a fixed rate. The total is 1,000 events a second with

@@ -118,12 +118,7 @@ impl Summary {
         let mut values: Vec<f64> = values.into_iter().collect();
         values.sort_by(f64::total_cmp);
         let (low, high) = (*values.first()?, *values.last()?);
-        let middle = values.len() / 2;
-        let median = if values.len() % 2 == 1 {
-            values[middle]
-        } else {
-            f64::midpoint(values[middle - 1], values[middle])
-        };
+        let median = f64::midpoint(values[(values.len() - 1) / 2], values[values.len() / 2]);
         Some(Summary { median, low, high })
     }
 
@@ -151,6 +146,10 @@ impl Pairs {
             Side::Etcd => &self.etcd,
             Side::Holdfast => &self.holdfast,
         }
+    }
+
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Run> {
+        self.etcd.iter().chain(&self.holdfast)
     }
 
     pub(crate) fn push(&mut self, side: Side, run: Run) {
@@ -181,10 +180,8 @@ impl Pairs {
                 }
             }
         }
-        match sides.into_iter().find(|side| self.of(*side).is_empty()) {
-            Some(side) => Err(Refusal::Absent(side)),
-            None => Ok(()),
-        }
+        let absent = sides.into_iter().find(|side| self.of(*side).is_empty());
+        absent.map_or(Ok(()), |side| Err(Refusal::Absent(side)))
     }
 
     /// Holdfast's value divided by etcd's.

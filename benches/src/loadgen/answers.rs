@@ -37,7 +37,7 @@ pub(super) fn read(
             (1, _) => got.revision = pb::number_of(value.bytes(), 3) as i64,
             (2, Kind::Range | Kind::List) => {
                 got.pairs += 1;
-                check_value(value.bytes(), pattern)?;
+                pattern.check(pb::bytes_of(value.bytes(), 5)).ok_or("a value that nobody wrote")?;
             }
             (4, Kind::Range) if count_only => got.pairs = value.number(),
             (2, Kind::Swap | Kind::Create | Kind::Remove | Kind::Load) => {
@@ -61,13 +61,6 @@ pub(super) fn read(
 fn found(operation: Value<'_>) -> i64 {
     let range = pb::bytes_of(operation.bytes(), 1);
     pb::number_of(pb::bytes_of(range, 2), 3) as i64
-}
-
-fn check_value(pair: &[u8], pattern: &Pattern) -> Result<(), String> {
-    match pattern.check(pb::bytes_of(pair, 5)) {
-        Some(_) => Ok(()),
-        None => Err("a value that nobody wrote".to_owned()),
-    }
 }
 
 #[cfg(test)]

@@ -166,8 +166,6 @@ struct Repeated<'a> {
 }
 
 impl Answers for Repeated<'_> {
-    fn message(&mut self, _: &mut Conn, _: usize, _: &[u8]) {}
-
     fn ended(&mut self, conn: &mut Conn, slot: usize, end: Result<(), String>) {
         self.calls.count(end.is_ok());
         if !conn.is_closed() {
@@ -178,11 +176,7 @@ impl Answers for Repeated<'_> {
 
 struct Ignored;
 
-impl Answers for Ignored {
-    fn message(&mut self, _: &mut Conn, _: usize, _: &[u8]) {}
-
-    fn ended(&mut self, _: &mut Conn, _: usize, _: Result<(), String>) {}
-}
+impl Answers for Ignored {}
 
 fn credentials(out: &mut Vec<u8>) {
     pb::put_bytes(out, 1, USER);

@@ -11,7 +11,7 @@
 mod canned;
 mod peer;
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::mem::MaybeUninit;
 use std::net::{SocketAddr, TcpListener};
 use std::os::fd::OwnedFd;
@@ -45,14 +45,11 @@ pub(crate) struct Null {
 
 impl Null {
     /// Starts a server with answers that fit this run.
-    pub(crate) fn start(config: &Config) -> Result<Null, String> {
-        let failed = |error: &dyn std::fmt::Display| format!("null server: {error}");
-        let listener = TcpListener::bind("127.0.0.1:0").map_err(|error| failed(&error))?;
-        listener.set_nonblocking(true).map_err(|error| failed(&error))?;
-        let address = listener.local_addr().map_err(|error| failed(&error))?;
-        let poll = epoll::create(CreateFlags::CLOEXEC).map_err(|error| failed(&error))?;
-        epoll::add(&poll, &listener, EventData::new_u64(LISTENER), EventFlags::IN)
-            .map_err(|error| failed(&error))?;
+    pub(crate) fn start(config: &Config) -> io::Result<Null> {
+        let listener = TcpListener::bind("127.0.0.1:0")?;
+        listener.set_nonblocking(true)?;
+        let (address, poll) = (listener.local_addr()?, epoll::create(CreateFlags::CLOEXEC)?);
+        epoll::add(&poll, &listener, EventData::new_u64(LISTENER), EventFlags::IN)?;
         let stop = Arc::new(AtomicBool::new(false));
         let mut server = Server {
             poll,

@@ -101,8 +101,6 @@ impl Answers for Events {
     fn message(&mut self, _: &mut Conn, _: usize, message: &[u8]) {
         self.0 += pb::fields(message).filter(|(field, _)| *field == 11).count() as u64;
     }
-
-    fn ended(&mut self, _: &mut Conn, _: usize, _: Result<(), String>) {}
 }
 
 fn keys(out: &mut Vec<u8>, start: &[u8], prefix: &str) {

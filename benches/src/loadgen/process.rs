@@ -51,11 +51,10 @@ impl Usage {
     pub(super) fn since(&self, earlier: &Usage) -> Usage {
         Usage {
             cpu: (self.cpu - earlier.cpu).max(0.0),
-            resident: self.resident,
-            resident_peak: self.resident_peak,
             written: self.written.saturating_sub(earlier.written),
             own_cpu: (self.own_cpu - earlier.own_cpu).max(0.0),
             machine_cpu: (self.machine_cpu - earlier.machine_cpu).max(0.0),
+            ..*self
         }
     }
 }

@@ -4,6 +4,7 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use holdfast_jepsen::harness::retry;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::time::Timespec;
 
@@ -26,17 +27,9 @@ pub(crate) fn wait_ready(
     tls: Option<&Tls>,
     limit: Duration,
 ) -> Result<(), String> {
-    let begun = Instant::now();
-    loop {
-        let read = ask(address, tls, Call::Range, |out| pb::put_bytes(out, 1, b"ready?"));
-        match read {
-            Ok(_) => return Ok(()),
-            Err(what) if begun.elapsed() > limit => {
-                return Err(format!("{address} is not ready after {limit:?}: {what}"));
-            }
-            Err(_) => std::thread::sleep(PAUSE),
-        }
-    }
+    let read = || ask(address, tls, Call::Range, |out| pb::put_bytes(out, 1, b"ready?")).map(drop);
+    retry(limit, PAUSE, read)
+        .map_err(|what| format!("{address} is not ready after {limit:?}: {what}"))
 }
 
 pub(crate) struct Status {
@@ -76,8 +69,7 @@ impl Caller {
         tls: Option<&Tls>,
         token: Option<&str>,
     ) -> Result<Caller, String> {
-        let mut conn =
-            Conn::open(address, tls, 1, 0).map_err(|error| format!("{address}: {error}"))?;
+        let mut conn = open(address, tls)?;
         conn.set_token(token);
         Ok(Caller { address, tls: tls.cloned(), token: token.map(str::to_owned), conn })
     }
@@ -103,8 +95,7 @@ pub(crate) struct Writer {
 impl Writer {
     /// Connects to a member.
     pub(crate) fn connect(address: SocketAddr, tls: Option<&Tls>) -> Result<Writer, String> {
-        let conn = Conn::open(address, tls, 1, 0);
-        Ok(Writer { conn: conn.map_err(|error| format!("{address}: {error}"))?, count: 0 })
+        Ok(Writer { conn: open(address, tls)?, count: 0 })
     }
 
     /// Puts the next key.
@@ -140,8 +131,11 @@ fn ask(
     call: Call,
     fill: impl FnOnce(&mut Vec<u8>),
 ) -> Result<Vec<u8>, String> {
-    let conn = Conn::open(address, tls, 1, 0);
-    answer(&mut conn.map_err(|error| format!("{address}: {error}"))?, call, CALL, fill)
+    answer(&mut open(address, tls)?, call, CALL, fill)
+}
+
+fn open(address: SocketAddr, tls: Option<&Tls>) -> Result<Conn, String> {
+    Conn::open(address, tls, 1, 0).map_err(|error| format!("{address}: {error}"))
 }
 
 /// Waits until the connection has something to read, or for some milliseconds.
@@ -166,9 +160,6 @@ fn answer(
         }
         wait_for(conn);
     }
-    match waiting.end {
-        Some(Ok(())) => Ok(waiting.message),
-        Some(Err(what)) => Err(what),
-        None => Err(format!("no answer in {limit:?}")),
-    }
+    let end = waiting.end.ok_or_else(|| format!("no answer in {limit:?}"))?;
+    end.map(|()| waiting.message)
 }

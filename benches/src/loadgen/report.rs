@@ -59,10 +59,15 @@ impl Report {
 
     /// Fails with the first kind of wrong or missing answers, if there is one.
     pub(crate) fn without_errors(self) -> Result<Report, String> {
-        match self.tally.errors.first_key_value() {
-            Some((what, count)) => Err(format!("{count} x {what}")),
-            None => Ok(self),
-        }
+        self.complaints(false).into_iter().next().map_or(Ok(self), Err)
+    }
+
+    /// A line for each kind of wrong or missing answers. With `must_find`, misses count as wrong.
+    pub(crate) fn complaints(&self, must_find: bool) -> Vec<String> {
+        let Tally { errors, misses, .. } = &self.tally;
+        let missed = format!("{misses} reads did not find what is there");
+        let errors = errors.iter().map(|(what, count)| format!("{count} x {what}"));
+        errors.chain((must_find && *misses > 0).then_some(missed)).collect()
     }
 
     pub fn per_second(&self) -> f64 {

@@ -101,24 +101,20 @@ impl Request {
     }
 
     pub(super) fn call(self) -> (Call, Says) {
-        match self {
-            Request::Put { .. } => (Call::Put, Says::Once),
-            Request::Range { .. }
-            | Request::Page { .. }
-            | Request::NextPage { .. }
-            | Request::Learn => (Call::Range, Says::Once),
-            Request::Swap { .. } | Request::Churn { .. } | Request::Load { .. } => {
-                (Call::Txn, Says::Once)
-            }
-            Request::RangeStream => (Call::RangeStream, Says::Once),
-            Request::Delete { .. } => (Call::DeleteRange, Says::Once),
-            Request::Grant => (Call::LeaseGrant, Says::Once),
-            Request::KeepAlive { .. } => (Call::LeaseKeepAlive, Says::More),
-            Request::Compact => (Call::Compact, Says::Once),
-            Request::Defragment => (Call::Defragment, Says::Once),
-            Request::Snapshot => (Call::Snapshot, Says::Once),
-            Request::Watch { .. } => (Call::Watch, Says::More),
-        }
+        let call = match self.kind() {
+            Kind::Put => Call::Put,
+            Kind::Range | Kind::List | Kind::Learn => Call::Range,
+            Kind::Swap | Kind::Create | Kind::Remove | Kind::Load => Call::Txn,
+            Kind::RangeStream => Call::RangeStream,
+            Kind::Delete => Call::DeleteRange,
+            Kind::Grant => Call::LeaseGrant,
+            Kind::Compact => Call::Compact,
+            Kind::Defragment => Call::Defragment,
+            Kind::Snapshot => Call::Snapshot,
+            Kind::KeepAlive => return (Call::LeaseKeepAlive, Says::More),
+            Kind::Watch => return (Call::Watch, Says::More),
+        };
+        (call, Says::Once)
     }
 }
 

@@ -210,17 +210,12 @@ impl<'a> Work<'a> {
         // The list share counts pages, but one choice reads a whole list. So scale the other shares up.
         let [swaps, reads, churn, pages] = self.config.mix();
         let mix = [swaps * LIST_PAGES, reads * LIST_PAGES, churn * LIST_PAGES, pages];
-        let mut random = self.source.random.below(mix.iter().sum::<u64>().max(1));
-        let mut falls_into = |share: u64| {
-            let inside = random < share;
-            random = random.saturating_sub(share);
-            inside
-        };
-        if falls_into(mix[0]) {
+        let random = self.source.random.below(mix.iter().sum::<u64>().max(1));
+        if random < mix[0] {
             self.swap(key)
-        } else if falls_into(mix[1]) {
+        } else if random < mix[0] + mix[1] {
             Request::Range { key }
-        } else if falls_into(mix[2]) {
+        } else if random < mix[0] + mix[1] + mix[2] {
             let revision = self.slots[conn][slot].own_key;
             let slot = (conn * usize::from(self.config.inflight) + slot) as u64;
             Request::Churn { slot, revision }

@@ -132,16 +132,12 @@ impl Programs {
     pub(crate) fn restart_ended(&mut self) -> Result<u64, String> {
         let mut ended = 0;
         for (nth, program) in self.running.iter_mut().enumerate() {
-            if let Some(status) = program.process.ended() {
-                if !(1..=2).contains(&nth) {
-                    return Err(format!(
-                        "a program has ended ({status}): {}",
-                        program.log.display()
-                    ));
-                }
-                program.start_again()?;
-                ended += 1;
+            let Some(status) = program.process.ended() else { continue };
+            if !(1..=2).contains(&nth) {
+                return Err(format!("a program has ended ({status}): {}", program.log.display()));
             }
+            program.start_again()?;
+            ended += 1;
         }
         Ok(ended)
     }

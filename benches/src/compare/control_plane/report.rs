@@ -7,7 +7,6 @@ use super::record::{Period, Record, Sample};
 use super::workload::Size;
 use crate::compare::cluster::Side;
 use crate::compare::render::chart::{Chart, Series};
-use crate::compare::render::svg;
 use crate::compare::{Options, write};
 
 struct Figure {
@@ -92,14 +91,9 @@ pub(super) fn write_all(options: &Options, size: Size, seconds: f64) -> Result<b
 }
 
 fn failures(records: &[(Side, Record)]) -> Vec<String> {
-    let error = |(side, it): &(Side, Record)| {
-        Some(format!(
-            "failed: the run on {} has ended early: {}\n",
-            side.name(),
-            it.error.as_ref()?
-        ))
-    };
-    let mut failures = Vec::from_iter(records.iter().filter_map(error));
+    let errors = records.iter().filter_map(|(side, it)| Some((side.name(), it.error.as_ref()?)));
+    let ended = |(side, error)| format!("failed: the run on {side} has ended early: {error}\n");
+    let mut failures = Vec::from_iter(errors.map(ended));
     let of = |wanted| records.iter().find(|(side, _)| *side == wanted).map(|(_, record)| record);
     let Some(holdfast) = of(Side::Holdfast) else { return failures };
     let incidents = |it: &Record| Vec::from_iter(it.periods.iter().map(|it| it.name.clone()));
@@ -156,7 +150,7 @@ fn series(side: Side, record: &Record, value: fn(&Sample, &Sample) -> f64) -> Se
     // Skip samples that are too close together: the CPU time is too coarse for them.
     let pairs = record.samples.windows(2).filter(|pair| pair[1].seconds - pair[0].seconds > 5.0);
     let points = pairs.map(|pair| (pair[1].seconds / 60.0, value(&pair[0], &pair[1]))).collect();
-    Series { name: side.name(), colour: svg::colour(side), points }
+    Series { side, points }
 }
 
 fn last(record: &Record) -> &Sample {

@@ -14,7 +14,7 @@ use holdfast_jepsen::harness::{self, Folder, Signal};
 
 use super::volume::Volume;
 use super::{Run, at, patiently};
-use crate::compare::cluster::Side;
+use crate::compare::cluster::{Server, Side};
 use crate::compare::disk;
 use crate::compare::trials::output_of;
 use crate::loadgen;
@@ -41,17 +41,11 @@ pub(super) struct Store {
 
 impl Store {
     /// Chooses folders and addresses. Empties `logs`, which receives the members' logs at the end.
-    pub(super) fn place(
-        side: Side,
-        binary: &Path,
-        run: &Run<'_>,
-        logs: &Path,
-    ) -> Result<Store, String> {
-        if logs.exists() {
-            fs::remove_dir_all(logs).map_err(at(logs))?;
-        }
+    pub(super) fn place(server: Server<'_>, run: &Run<'_>, logs: &Path) -> Result<Store, String> {
+        let Server { side, binary, data } = server;
+        harness::remove(logs)?;
         fs::create_dir_all(logs).map_err(at(logs))?;
-        let folder = Folder::replacing(&run.setting.data.join(side.name()))?;
+        let folder = Folder::replacing(&data.join(side.name()))?;
         let inner = Folder::at(&folder.path().join("members"))?;
         let mut members = harness::Cluster::for_comparison(binary, inner, MEMBERS)?;
         members.use_tls(run.tls.clone());
@@ -137,10 +131,8 @@ impl Store {
             // The member reads its memory limit at startup, so it must join the cgroup first.
             Some(group) => {
                 let mut shell = Command::new("sh");
-                shell
-                    .args(["-c", "echo $$ >\"$0\" && exec \"$@\""])
-                    .arg(group.join("cgroup.procs"));
-                shell.arg(&self.members.layout.binary);
+                shell.args(["-c", "echo $$ >\"$0\" && exec \"$@\""]);
+                shell.arg(group.join("cgroup.procs")).arg(&self.members.layout.binary);
                 shell
             }
             None => Command::new(&self.members.layout.binary),

@@ -8,14 +8,12 @@
 //!  3. Wrong and missing answers do not end a run of the mix. They are reported beside its numbers.
 
 use std::net::SocketAddr;
-use std::path::Path;
 use std::sync::mpsc;
 
 use rustix::process::Signal;
 
-use super::super::cluster::{Cluster, Side};
+use super::super::cluster::{Cluster, Server};
 use super::super::disk;
-use super::super::rows::as_pods;
 use crate::loadgen::{self, Config, Kind, Op, Report, Usage};
 
 /// Operations a second of the open loop, on one member and on three.
@@ -151,15 +149,9 @@ pub(super) struct Store {
 }
 
 impl Store {
-    /// Starts a cluster below `data`, loads the pods, and halts it.
-    pub(super) fn load(
-        side: Side,
-        binary: &Path,
-        data: &Path,
-        size: Size,
-    ) -> Result<Store, String> {
-        let cluster = Cluster::start_large(side, binary, data, size.members)?;
-        let store = Store { cluster, size, runs: 0 };
+    /// Starts a cluster, loads the pods, and halts it.
+    pub(super) fn load(server: Server<'_>, size: Size) -> Result<Store, String> {
+        let store = Store { cluster: server.start_large(size.members)?, size, runs: 0 };
         let load = Config { conns: 2, inflight: 4, ..store.config(Op::Load) };
         without_errors(&load).map_err(|what| format!("load: {what}"))?;
         store.cluster.halt()?;
@@ -176,10 +168,9 @@ impl Store {
     }
 
     fn config(&self, op: Op) -> Config {
-        let mut config = Config::new(op, self.cluster.endpoints());
-        as_pods(&mut config);
         let Size { objects: keys, seconds: duration, .. } = self.size;
-        Config { keys, duration, warmup: duration / 3.0, pids: self.cluster.pids(), ..config }
+        let pods = Config::new(op, self.cluster.endpoints()).with_pods();
+        Config { keys, duration, warmup: duration / 3.0, pids: self.cluster.pids(), ..pods }
     }
 
     fn closed_loop(&mut self) -> Config {
@@ -306,13 +297,8 @@ fn without_errors(config: &Config) -> Result<Report, String> {
 }
 
 fn errors_of(report: &Report) -> Vec<String> {
-    let tally = &report.tally;
-    let mut errors: Vec<_> =
-        tally.errors.iter().map(|(what, count)| format!("{count} x {what}")).collect();
-    if tally.misses > 0 {
-        errors.push(format!("{} reads did not find what is there", tally.misses));
-    }
-    if tally.counted == 0 && tally.pairs == 0 {
+    let mut errors = report.complaints(true);
+    if report.tally.counted == 0 && report.tally.pairs == 0 {
         errors.push("no answer came inside the measured time".to_owned());
     }
     errors

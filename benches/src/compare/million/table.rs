@@ -10,7 +10,7 @@ use super::super::cluster::Side;
 use super::super::disk::Disk;
 use super::super::stats::{Metric, Pairs, Run, Summary};
 use super::Line;
-use crate::compare::render::table::{align, ratio_text, value_text};
+use crate::compare::render::table::{align, ratio_or_dash, value_text};
 
 const SIDES: [Side; 2] = [Side::Etcd, Side::Holdfast];
 
@@ -23,16 +23,14 @@ pub(super) fn text(line: &Line, sizes: [u64; 2], disk: &Disk) -> String {
     }
     head.extend(sizes.map(|size| format!("holdfast / etcd {size}")));
     let mut rows = vec![head];
-    let or_dash =
-        |ratio: Option<Summary>| ratio.map_or("–".to_owned(), |ratio| ratio_text(&ratio));
     for (nth, (_, title)) in line.row.quantities.iter().enumerate() {
         let both = [&line.runs[0][nth], &line.runs[1][nth]];
         let mut cells = vec![(*title).to_owned()];
         for side in SIDES {
             cells.extend(both.map(|pairs| value_text(pairs.summary(side, Metric::Value))));
-            cells.push(or_dash(growth(both, side)));
+            cells.push(ratio_or_dash(growth(both, side)));
         }
-        cells.extend(both.map(|pairs| or_dash(pairs.ratio(Metric::Value, disk).ok())));
+        cells.extend(both.map(|pairs| ratio_or_dash(pairs.ratio(Metric::Value, disk).ok())));
         rows.push(cells);
     }
     let mut text =

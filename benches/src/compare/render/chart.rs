@@ -1,6 +1,8 @@
 //! Draws a chart with logarithmic or linear axes, and one line for each side.
 
-use super::svg::{Anchor, Svg};
+use holdfast_jepsen::harness::Side;
+
+use super::svg::{Anchor, Svg, colour};
 
 const WIDTH: f64 = 640.0;
 const HEIGHT: f64 = 400.0;
@@ -10,8 +12,7 @@ const TOP: f64 = 48.0;
 const BOTTOM: f64 = 52.0;
 
 pub(crate) struct Series {
-    pub name: &'static str,
-    pub colour: &'static str,
+    pub side: Side,
     /// The points. Values that are not above zero are not drawn.
     pub points: Vec<(f64, f64)>,
 }
@@ -76,8 +77,8 @@ impl Chart<'_> {
             let at = |(x, y): &(f64, f64)| (x_axis.place(*x), y_axis.place(*y));
             let good = series.points.iter().filter(|(x, y)| *x > 0.0 && *y > 0.0);
             let places: Vec<_> = good.map(at).collect();
-            svg.line(&places, series.colour, 2.0);
-            places.iter().for_each(|place| svg.dot(*place, series.colour));
+            svg.line(&places, colour(series.side), 2.0);
+            places.iter().for_each(|place| svg.dot(*place, colour(series.side)));
         }
         svg.finish()
     }
@@ -93,7 +94,7 @@ impl Chart<'_> {
         ys.iter().for_each(|y| mark_y(&mut svg, at_y(*y), *y));
         for series in &self.series {
             let places: Vec<_> = series.points.iter().map(|(x, y)| (at_x(*x), at_y(*y))).collect();
-            svg.line(&places, series.colour, 2.0);
+            svg.line(&places, colour(series.side), 2.0);
         }
         svg.finish()
     }
@@ -106,8 +107,8 @@ impl Chart<'_> {
         svg.words((x_middle, HEIGHT - 12.0), Anchor::Middle, 11.0, self.x_label);
         for (nth, series) in self.series.iter().enumerate() {
             let x = WIDTH - RIGHT - 160.0 + 80.0 * nth as f64;
-            svg.bar((x, 30.0), (12.0, 8.0), series.colour);
-            svg.words((x + 18.0, 38.0), Anchor::Start, 11.0, series.name);
+            svg.bar((x, 30.0), (12.0, 8.0), colour(series.side));
+            svg.words((x + 18.0, 38.0), Anchor::Start, 11.0, series.side.name());
         }
         svg
     }
@@ -158,7 +159,7 @@ mod tests {
     #[test]
     fn a_chart_leaves_out_points_that_are_not_above_zero() {
         let points = vec![(1.0, 0.0), (10.0, 5.0), (100.0, f64::NAN)];
-        let series = vec![Series { name: "a", colour: "#000", points }];
+        let series = vec![Series { side: Side::Etcd, points }];
         let chart = Chart { title: "t", x_label: "x", y_label: "y", series };
         assert_eq!(chart.svg().matches("<circle").count(), 1);
         assert_eq!([short(5000.0), short(1e6), short(16.0)], ["5k", "1M", "16"]);

@@ -1,7 +1,5 @@
 //! Writes SVG pictures of lines, bars and words.
 
-use std::fmt::Write;
-
 use holdfast_jepsen::harness::Side;
 
 pub(crate) fn colour(side: Side) -> &'static str {
@@ -59,7 +57,7 @@ impl Svg {
     }
 
     fn push(&mut self, element: &str) {
-        writeln!(self.body, "{element}").expect("memory takes it");
+        self.body.extend([element, "\n"]);
     }
 
     pub(crate) fn finish(self) -> String {

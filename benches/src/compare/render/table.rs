@@ -1,6 +1,8 @@
 //! Writes the table as aligned Markdown, with three lines for each workload: etcd, Holdfast, and
 //! their ratio.
 
+use std::collections::BTreeSet;
+
 use crate::compare::cluster::Side;
 use crate::compare::outcome::{Kind, Line, Outcome};
 use crate::compare::stats::{Metric, Summary};
@@ -8,48 +10,34 @@ use crate::compare::stats::{Metric, Summary};
 /// The tables of an outcome: workloads, then facts (single numbers), then the cases where etcd is better.
 pub(crate) fn text(outcome: &Outcome) -> String {
     let mut text = String::new();
-    for members in member_counts(outcome) {
-        let rows = rows(outcome, members);
+    for members in BTreeSet::from_iter(outcome.lines.iter().map(|line| line.members)) {
+        let lines = outcome.lines.iter().filter(|line| line.members == members);
+        let (rows, facts): (Vec<_>, Vec<_>) =
+            lines.partition(|line| matches!(line.kind, Kind::Row { .. }));
         if !rows.is_empty() {
-            text += &format!("\n## Workloads, members: {members}\n\n{}", align(&rows));
+            let head = [&["workload", ""][..], &Metric::COLUMNS.map(Metric::title), &["notes"]];
+            let table =
+                with_head(&head.concat(), rows.iter().flat_map(|it| three_lines(outcome, it)));
+            text += &format!("\n## Workloads, members: {members}\n\n{table}");
         }
-        let facts = facts(outcome, members);
         if !facts.is_empty() {
-            text += &format!("\n## One number each, members: {members}\n\n{}", align(&facts));
+            let head = ["what", "etcd", "holdfast", "ratio", "notes"];
+            let table = with_head(&head, facts.iter().map(|line| fact_line(outcome, line)));
+            text += &format!("\n## One number each, members: {members}\n\n{table}");
         }
     }
     let better = outcome.where_etcd_is_better();
     if !better.is_empty() {
         let doubt = outcome.doubt().map_or(String::new(), |doubt| format!(" ({doubt})"));
         text += &format!("\n## Where etcd was better{doubt}\n\n");
-        for sentence in better {
-            text += &format!("- {sentence}\n");
-        }
+        text.extend(better.iter().map(|sentence| format!("- {sentence}\n")));
     }
     text
 }
 
-fn member_counts(outcome: &Outcome) -> Vec<usize> {
-    let mut counts: Vec<_> = outcome.lines.iter().map(|line| line.members).collect();
-    counts.sort_unstable();
-    counts.dedup();
-    counts
-}
-
-fn rows(outcome: &Outcome, members: usize) -> Vec<Vec<String>> {
-    let is_row = |line: &&Line| matches!(line.kind, Kind::Row { .. }) && line.members == members;
-    let mut rows = Vec::new();
-    for line in outcome.lines.iter().filter(is_row) {
-        if rows.is_empty() {
-            let titles = Metric::COLUMNS.map(|metric| metric.title().to_owned());
-            let mut head = vec!["workload".to_owned(), String::new()];
-            head.extend(titles);
-            head.push("notes".to_owned());
-            rows.push(head);
-        }
-        rows.extend(three_lines(outcome, line));
-    }
-    rows
+fn with_head(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
+    let head = head.iter().map(|title| (*title).to_owned()).collect();
+    align(&Vec::from_iter([head].into_iter().chain(rows)))
 }
 
 fn three_lines(outcome: &Outcome, line: &Line) -> Vec<Vec<String>> {
@@ -60,33 +48,23 @@ fn three_lines(outcome: &Outcome, line: &Line) -> Vec<Vec<String>> {
         cells
     };
     let mut ratio = vec![String::new(), "ratio".to_owned()];
-    ratio.extend(Metric::COLUMNS.map(|metric| match line.ratio(metric, &outcome.disk) {
-        Ok(ratio) => ratio_text(&ratio),
-        Err(_) => "–".to_owned(),
-    }));
+    ratio.extend(
+        Metric::COLUMNS.map(|metric| ratio_or_dash(line.ratio(metric, &outcome.disk).ok())),
+    );
     ratio.push(String::new());
     let notes = line.notes(&outcome.disk).join("; ");
     vec![of_side(Side::Etcd, &line.title, notes), of_side(Side::Holdfast, "", String::new()), ratio]
 }
 
-fn facts(outcome: &Outcome, members: usize) -> Vec<Vec<String>> {
-    let is_fact = |line: &&Line| matches!(line.kind, Kind::Fact(_)) && line.members == members;
-    let mut rows = Vec::new();
-    for line in outcome.lines.iter().filter(is_fact) {
-        if rows.is_empty() {
-            rows.push(["what", "etcd", "holdfast", "ratio", "notes"].map(str::to_owned).to_vec());
-        }
-        let value = |side| value_text(line.pairs.summary(side, Metric::Value));
-        let ratio = line.ratio(Metric::Value, &outcome.disk);
-        rows.push(vec![
-            line.title.clone(),
-            value(Side::Etcd),
-            value(Side::Holdfast),
-            ratio.map_or_else(|_| "–".to_owned(), |ratio| ratio_text(&ratio)),
-            line.notes(&outcome.disk).join("; "),
-        ]);
-    }
-    rows
+fn fact_line(outcome: &Outcome, line: &Line) -> Vec<String> {
+    let value = |side| value_text(line.pairs.summary(side, Metric::Value));
+    let ratio = ratio_or_dash(line.ratio(Metric::Value, &outcome.disk).ok());
+    let notes = line.notes(&outcome.disk).join("; ");
+    vec![line.title.clone(), value(Side::Etcd), value(Side::Holdfast), ratio, notes]
+}
+
+pub(crate) fn ratio_or_dash(ratio: Option<Summary>) -> String {
+    ratio.as_ref().map_or("–".to_owned(), ratio_text)
 }
 
 /// A median, and its spread if there is one: `14919 ±6%`.
@@ -101,14 +79,10 @@ pub(crate) fn value_text(summary: Option<Summary>) -> String {
 
 /// A ratio as text: `7.53x`, or `1/12.3` if it is below 1. The lowest and the highest ratio of any
 /// pair of runs follow. `~` means that this range includes 1.
-pub(crate) fn ratio_text(ratio: &Summary) -> String {
-    let mark = if ratio.says_nothing() && ratio.low < ratio.high { "~" } else { "" };
-    let median = times_text(ratio.median);
-    if ratio.low < ratio.high {
-        format!("{mark}{median} ({}..{})", times_text(ratio.low), times_text(ratio.high))
-    } else {
-        median
-    }
+fn ratio_text(ratio: &Summary) -> String {
+    let mark = if ratio.says_nothing() { "~" } else { "" };
+    let [median, low, high] = [ratio.median, ratio.low, ratio.high].map(times_text);
+    if ratio.low < ratio.high { format!("{mark}{median} ({low}..{high})") } else { median }
 }
 
 fn times_text(ratio: f64) -> String {
@@ -167,9 +141,9 @@ mod tests {
 
     fn outcome(is_memory: bool) -> Outcome {
         let pairs = Pairs { etcd: runs(&[100.0, 110.0]), holdfast: runs(&[1000.0, 880.0]) };
-        let line = |kind, title: &str| Line {
-            id: title.to_owned(),
-            title: title.to_owned(),
+        let line = |kind, id: &'static str| Line {
+            id,
+            title: id.to_owned(),
             members: 1,
             kind,
             pairs: pairs.clone(),

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use holdfast_jepsen::harness::at;
 
 use super::{Table, output_of, right};
-use crate::compare::cluster::{Cluster, LARGE_QUOTA, Side};
+use crate::compare::cluster::{LARGE_QUOTA, Server};
 use crate::compare::{Options, Setting, disk, joined};
 use crate::loadgen::{Config, Op, bystander};
 
@@ -26,9 +26,7 @@ const HEAD: &str = "| server | snapshot | save | restore | plain copy | quiet cl
                     | beside a save |\n|---|---|---|---|---|---|---|\n";
 
 struct Trial<'a> {
-    side: Side,
-    binary: &'a Path,
-    data: &'a Path,
+    server: Server<'a>,
     file: &'a Path,
     objects: u64,
     value_bytes: usize,
@@ -39,19 +37,19 @@ pub(crate) fn run(options: &Options, setting: &Setting) -> Result<bool, String> 
     let objects = options.objects.unwrap_or(if options.quick { 100_000 } else { 2_000_000 });
     let value_bytes = options.value_bytes.into();
     let mut table = Table::new(HEAD, setting);
-    let (data, file) = (&setting.data, &setting.data.join("snapshot.db"));
-    for (side, binary) in &setting.sides {
-        let cells = Trial { side: *side, binary, data, file, objects, value_bytes }.run();
+    let file = &setting.data.join("snapshot.db");
+    for server in setting.servers() {
+        let cells = Trial { server, file, objects, value_bytes }.run();
         // There is no file if the save has failed.
         let _ = fs::remove_file(file);
-        table.push(&[side.name()], cells);
+        table.push(&[server.side.name()], cells);
     }
     table.finish(options, "backup.md")
 }
 
 impl Trial<'_> {
     fn run(&self) -> Result<String, String> {
-        let cluster = Cluster::start_large(self.side, self.binary, self.data, 1)?;
+        let cluster = self.server.start_large(1)?;
         let address = cluster.endpoints()[0];
         right(&Config { batch: 25, inflight: 4, ..self.calls(Op::Load, address) })?;
         let alone = bystander::watch(address, None, QUIET_TIME)?;
@@ -66,9 +64,9 @@ impl Trial<'_> {
             return Err(format!("the quiet client: {error}"));
         }
         drop(cluster);
-        disk::evict_below(self.data)?;
+        disk::evict_below(self.server.data)?;
         let restore = self.restore()?;
-        disk::evict_below(self.data)?;
+        disk::evict_below(self.server.data)?;
         let (bytes, copy) = self.copy().map_err(at(self.file))?;
         let [alone, beside] = [alone, beside].map(|seen| seen.quantile(0.99).as_secs_f64() * 1e3);
         let [save, restore, copy] = [save, restore, copy].map(|time| time.as_secs_f64());
@@ -79,25 +77,19 @@ impl Trial<'_> {
     }
 
     fn save(&self, address: SocketAddr) -> Result<Duration, String> {
-        let mut command = self.side.tool(self.binary, "etcdctl");
-        timed(
-            command.arg(format!("--endpoints={address}")).args(["snapshot", "save"]).arg(self.file),
-        )
+        let endpoints = format!("--endpoints={address}");
+        timed(self.server.tool("etcdctl").args([&endpoints, "snapshot", "save"]).arg(self.file))
     }
 
     /// Returns the time of the command alone, without the start and the reads that check its result.
     fn restore(&self) -> Result<Duration, String> {
-        let time = std::cell::Cell::new(Duration::ZERO);
-        let restore = |identity: &[String]| {
-            let mut command = self.side.tool(self.binary, "etcdutl");
-            command.args(["snapshot", "restore"]).arg(self.file).args(identity);
-            timed(&mut command).map(|took| time.set(took))
-        };
-        let flags = vec![LARGE_QUOTA.to_owned()];
-        let cluster = Cluster::restored(self.side, self.binary, (self.data, flags), &restore)?;
+        let mut cluster = self.server.place(1, vec![LARGE_QUOTA.to_owned()])?;
+        let mut command = self.server.tool("etcdutl");
+        let time =
+            timed(command.args(["snapshot", "restore"]).arg(self.file).args(cluster.identity()))?;
+        cluster.restart()?;
         let reads = self.calls(Op::Range, cluster.endpoints()[0]);
-        right(&Config { calls: Some(1_000), ..reads })?;
-        Ok(time.get())
+        right(&Config { calls: Some(1_000), ..reads }).map(|_| time)
     }
 
     /// Copies and syncs the snapshot file. Returns its size, and the time that this took.

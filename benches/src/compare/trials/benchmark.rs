@@ -5,11 +5,10 @@
 //!
 //! Worked example: `compare benchmark --benchmark target/benchmark --rows put`.
 
-use std::path::Path;
 use std::process::Command;
 
 use super::{Table, output_of};
-use crate::compare::cluster::{Cluster, Side};
+use crate::compare::cluster::Server;
 use crate::compare::rows::is_named;
 use crate::compare::{Options, Setting};
 use crate::loadgen::Usage;
@@ -40,11 +39,8 @@ pub(crate) fn ids() -> impl Iterator<Item = &'static str> {
 pub(crate) fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
     let mut table = Table::new(HEAD, setting);
     for (id, clients, command) in ROWS.into_iter().filter(|row| is_named(row.0, &options.rows)) {
-        for side in (0..options.rounds.unwrap_or(1)).flat_map(|round| setting.in_order(round)) {
-            table.push(
-                &[id, side.0.name()],
-                measure(options, &setting.data, side, (clients, command)),
-            );
+        for server in (0..options.rounds.unwrap_or(1)).flat_map(|round| setting.in_order(round)) {
+            table.push(&[id, server.side.name()], measure(options, server, clients, command));
         }
     }
     table.finish(options, "benchmark.md")
@@ -52,24 +48,19 @@ pub(crate) fn run(options: &Options, setting: &Setting) -> Result<bool, String> 
 
 fn measure(
     options: &Options,
-    data: &Path,
-    (side, binary): (Side, &Path),
-    (clients, command): (u32, &str),
+    server: Server<'_>,
+    clients: u32,
+    command: &str,
 ) -> Result<String, String> {
     let program = options.benchmark.as_ref().ok_or("name etcd's program with --benchmark")?;
-    let cluster = Cluster::start(side, binary, data, 3)?;
+    let cluster = server.start(3)?;
     // Newer releases of the program lack `--target-leader`, so pass only the first endpoint: the leader.
     let to_leader = command.strip_prefix("--target-leader ");
     let members = &cluster.endpoints()[..if to_leader.is_some() { 1 } else { 3 }];
     let members: Vec<_> = members.iter().map(ToString::to_string).collect();
     let endpoints = format!("--endpoints={}", members.join(","));
-    output_of(Command::new(&options.holdfast).args([
-        "ctl",
-        &endpoints,
-        "put",
-        KEY,
-        &"v".repeat(256),
-    ]))?;
+    let put = ["ctl", &endpoints, "put", KEY, &"v".repeat(256)];
+    output_of(Command::new(&options.holdfast).args(put))?;
     let total = if clients == 1 { 10_000 } else { 100_000 } / if options.quick { 10 } else { 1 };
     let (command, conns) = (to_leader.unwrap_or(command), clients.div_ceil(10));
     let words =

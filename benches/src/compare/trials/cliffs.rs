@@ -7,13 +7,12 @@
 //! have a tenth of their size.
 
 use std::cell::Cell;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use holdfast_jepsen::harness::Signal;
 
 use super::{Table, right};
-use crate::compare::cluster::{Cluster, Side};
+use crate::compare::cluster::{Cluster, Server, Side};
 use crate::compare::rows::is_named;
 use crate::compare::{Options, Setting};
 use crate::loadgen::probes::{Prober, Read};
@@ -73,11 +72,11 @@ pub(crate) fn run(options: &Options, setting: &Setting) -> Result<bool, String> 
     let mut table = Table::new(&format!("| job | {}\n|---|{lines}\n", names.trim_end()), setting);
     for row in ROWS.iter().filter(|row| is_named(row.id, &options.rows)) {
         let size = if options.quick && !row.exceeds_budget { row.size / 10 } else { row.size };
-        let cell = |(side, binary): &(Side, std::path::PathBuf)| {
-            let mut trial = Trial::start(*side, binary, &setting.data, row, size)?;
+        let cell = |server| {
+            let mut trial = Trial::start(server, row, size)?;
             (row.measure)(&mut trial).map(|seconds| format!("{:.2} |", seconds * 1e3))
         };
-        let cells: Result<Vec<_>, String> = setting.sides.iter().map(cell).collect();
+        let cells: Result<Vec<_>, String> = setting.servers().map(cell).collect();
         let title = row.title.replace('N', &size.to_string());
         table.push(&[&title], cells.map(|cells| cells.join(" ")));
     }
@@ -91,16 +90,10 @@ struct Trial {
 }
 
 impl Trial {
-    fn start(
-        side: Side,
-        binary: &Path,
-        data: &Path,
-        row: &Row,
-        size: u64,
-    ) -> Result<Trial, String> {
-        let has_budget = row.exceeds_budget && side == Side::Holdfast;
+    fn start(server: Server<'_>, row: &Row, size: u64) -> Result<Trial, String> {
+        let has_budget = row.exceeds_budget && server.side == Side::Holdfast;
         let budget = has_budget.then(|| format!("--memory-bytes={}", size * POD_BYTES / 4));
-        let cluster = Cluster::start_with(side, binary, (data, 1), (Vec::from_iter(budget), None))?;
+        let cluster = server.start_with(1, Vec::from_iter(budget), None)?;
         Ok(Trial { prober: Prober::connect(cluster.endpoints()[0])?, cluster, size })
     }
 
@@ -109,13 +102,8 @@ impl Trial {
     }
 
     fn pods(&self, op: Op) -> Config {
-        Config {
-            pods: true,
-            alike: true,
-            val_size: 1024,
-            val_max: 4096,
-            ..self.calls(op, self.size)
-        }
+        let calls = self.calls(op, self.size);
+        Config { pods: true, alike: true, val_size: 1024, val_max: 4096, ..calls }
     }
 
     /// Makes `self.size` puts, each to a random one of `keys` keys.

@@ -12,7 +12,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use super::{Table, right};
-use crate::compare::cluster::{Cluster, Side};
+use crate::compare::cluster::{Cluster, Server, Side};
 use crate::compare::rows::is_named;
 use crate::compare::{Options, Setting, disk};
 use crate::loadgen::{self, Config, Footprint, Op, Tls, Usage};
@@ -29,8 +29,7 @@ const HEAD: &str = "| server | TLS | clusters | a member: memory, MiB | millicor
                     | all: memory, MiB | cores | elections |\n|---|---|---|---|---|---|---|---|---|---|\n";
 
 struct Trial<'a> {
-    side: Side,
-    binary: &'a Path,
+    server: Server<'a>,
     clusters: u32,
     tls: Option<Tls>,
     time: Duration,
@@ -49,10 +48,9 @@ pub(crate) fn run(options: &Options, setting: &Setting) -> Result<bool, String> 
             }
         };
         let time = options.time_or(shortened(seconds).into())?;
-        for (side, binary) in &setting.sides {
-            let cells =
-                Trial { side: *side, binary, clusters, tls: tls.clone(), time }.run(setting);
-            table.push(&[side.name(), if tls.is_some() { "yes" } else { "no" }], cells);
+        for server in setting.servers() {
+            let cells = Trial { server, clusters, tls: tls.clone(), time }.run(setting);
+            table.push(&[server.side.name(), if tls.is_some() { "yes" } else { "no" }], cells);
         }
     }
     table.finish(options, "idle.md")
@@ -72,9 +70,9 @@ impl Trial<'_> {
     }
 
     fn start(&self, data: &Path) -> Result<Cluster, String> {
-        let edges = (self.side == Side::Holdfast).then(|| "--edge-threads=8".to_owned());
-        let flags = (Vec::from_iter(edges), self.tls.clone());
-        let cluster = Cluster::start_with(self.side, self.binary, (data, MEMBERS), flags)?;
+        let edges = (self.server.side == Side::Holdfast).then(|| "--edge-threads=8".to_owned());
+        let server = Server { data, ..self.server };
+        let cluster = server.start_with(MEMBERS, Vec::from_iter(edges), self.tls.clone())?;
         let load = Config::new(Op::Load, &cluster.endpoints()[..1]);
         let load = Config { keys: KEYS, conns: 1, tls: self.tls.clone(), ..load };
         right(&load).map(|_| cluster)

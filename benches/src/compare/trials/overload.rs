@@ -16,7 +16,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::Table;
-use crate::compare::cluster::{Cluster, LARGE_QUOTA, Side};
+use crate::compare::cluster::{LARGE_QUOTA, Server, Side};
 use crate::compare::rows::is_named;
 use crate::compare::{Options, Setting, joined};
 use crate::loadgen::bystander::{self, Experience};
@@ -49,7 +49,7 @@ struct Trial<'a> {
     group: Option<&'a Path>,
     /// The index of the flooded member among the cluster's endpoints. The leader is the first.
     target: usize,
-    side: (Side, &'a Path),
+    server: Server<'a>,
     time: Duration,
 }
 
@@ -83,16 +83,12 @@ pub(crate) fn run(options: &Options, setting: &Setting) -> Result<bool, String> 
     let mut table = Table::new(HEAD, setting);
     for (floods, title) in &rows {
         for (target, role) in targets.iter().enumerate() {
-            for (side, binary) in &setting.sides {
-                let trial = Trial { floods, group, target, side: (*side, binary), time };
-                let results = trial.run(setting);
+            for server @ Server { side, .. } in setting.servers() {
+                let results = Trial { floods, group, target, server, time }.run();
                 let is_right =
-                    *side == Side::Etcd || results.as_ref().is_ok_and(Results::is_unharmed);
-                table.push_judged(
-                    &[title, role, side.name()],
-                    results.map(|results| results.cells()),
-                    is_right,
-                );
+                    side == Side::Etcd || results.as_ref().is_ok_and(Results::is_unharmed);
+                let cells = results.map(|results| results.cells());
+                table.push_judged(&[title, role, side.name()], cells, is_right);
             }
         }
     }
@@ -100,23 +96,21 @@ pub(crate) fn run(options: &Options, setting: &Setting) -> Result<bool, String> 
 }
 
 impl Trial<'_> {
-    fn run(&self, setting: &Setting) -> Result<Results, String> {
-        let (side, binary) = self.side;
+    fn run(&self) -> Result<Results, String> {
         let mut flags = vec![LARGE_QUOTA.to_owned()];
-        if side == Side::Holdfast {
+        if self.server.side == Side::Holdfast {
             flags.push(format!("--memory-bytes={BUDGET_BYTES}"));
         }
         if self.group.is_some() {
             // Without compaction, ten minutes of large puts would fill the disk.
             flags.push("--auto-compaction-retention=20s".to_owned());
         }
-        let mut cluster = Cluster::start_with(side, binary, (&setting.data, 3), (flags, None))?;
+        let mut cluster = self.server.start_with(3, flags, None)?;
         let (address, pids) = (cluster.endpoints()[self.target], cluster.pids());
         if let Some(list) = self.group.map(|group| group.join("cgroup.procs")) {
             let file = std::fs::File::options().write(true).open(&list);
-            let moved = file.and_then(|mut file| {
-                file.write_all(cluster.leader_process().0.to_string().as_bytes())
-            });
+            let pid = cluster.leader_process().0.to_string();
+            let moved = file.and_then(|mut file| file.write_all(pid.as_bytes()));
             moved.map_err(|error| format!("--control-group: {}: {error}", list.display()))?;
         }
         let token =
@@ -124,13 +118,8 @@ impl Trial<'_> {
         let (token, time) = (token.transpose()?, self.time);
         let token = token.as_deref();
         let spared = cluster.endpoints()[2];
-        let floods = self.floods.iter().map(|flood| Flooding {
-            flood: *flood,
-            address,
-            spared,
-            token,
-            time,
-        });
+        let floods =
+            self.floods.iter().map(|&flood| Flooding { flood, address, spared, token, time });
         floods.clone().try_for_each(|flood| flood.prepare())?;
         let alone = bystander::watch(address, token, (time / 3).min(Duration::from_secs(10)))?;
         let term = loadgen::term_of(address, token)?;

@@ -16,11 +16,11 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use holdfast_jepsen::harness::Scheme;
+use holdfast_jepsen::harness::{Scheme, retry};
 
 use super::{Table, metrics, output_of, relay, right};
-use crate::compare::cluster::{Cluster, LARGE_QUOTA, Side};
-use crate::compare::rows::{as_pods, is_named};
+use crate::compare::cluster::{Cluster, LARGE_QUOTA, Server, Side};
+use crate::compare::rows::is_named;
 use crate::compare::{Options, Setting, disk, joined};
 use crate::loadgen::{self, Config, Kind, Op, Tally, Usage};
 
@@ -36,7 +36,7 @@ const PATIENCE: Duration = Duration::from_secs(900);
 
 struct Trial<'a> {
     cluster: Cluster,
-    pods: Config,
+    pods: &'a Config,
     /// Holdfast's binary. Its `ctl` makes the membership changes for both sides.
     holdfast: &'a Path,
 }
@@ -45,22 +45,17 @@ struct Trial<'a> {
 pub(crate) fn run(options: &Options, setting: &Setting) -> Result<bool, String> {
     let mut table = Table::new(HEAD, setting);
     for id in IDS.into_iter().filter(|id| is_named(id, &options.rows)) {
-        let mut pods = Config { alike: id == "large", ..Config::new(Op::Put, &[]) };
-        as_pods(&mut pods);
+        let mut pods = Config { alike: id == "large", ..Config::new(Op::Put, &[]).with_pods() };
         let full = if pods.alike { 5_800_000 } else { 1_000_000 };
         pods.keys = options.objects.unwrap_or(if options.quick { full / 20 } else { full });
-        for (side, binary) in &setting.sides {
-            let cluster = load(*side, binary, &setting.data, &pods);
-            let mut trial = cluster.map(|cluster| Trial {
-                cluster,
-                pods: pods.clone(),
-                holdfast: &options.holdfast,
-            });
+        for server @ Server { side, .. } in setting.servers() {
+            let (pods, holdfast) = (&pods, &*options.holdfast);
+            let mut trial = load(server, pods).map(|cluster| Trial { cluster, pods, holdfast });
             for ms in [0, 20] {
                 let trial = trial.as_mut().map_err(|what| what.clone());
                 let measured = trial.and_then(|trial| trial.measure(Duration::from_millis(ms)));
                 let is_right =
-                    measured.as_ref().is_ok_and(|(_, failed)| *failed == 0 || *side == Side::Etcd);
+                    measured.as_ref().is_ok_and(|(_, failed)| *failed == 0 || side == Side::Etcd);
                 let labels = [&pods.keys.to_string(), side.name(), &format!("{ms} ms")];
                 table.push_judged(&labels, measured.map(|(cells, _)| cells), is_right);
             }
@@ -69,10 +64,11 @@ pub(crate) fn run(options: &Options, setting: &Setting) -> Result<bool, String> 
     table.finish(options, "replace.md")
 }
 
-fn load(side: Side, binary: &Path, data: &Path, pods: &Config) -> Result<Cluster, String> {
+fn load(server: Server<'_>, pods: &Config) -> Result<Cluster, String> {
     let mut flags = vec![LARGE_QUOTA.to_owned()];
-    flags.extend((side == Side::Holdfast).then(|| format!("--memory-bytes={}", 4_u64 << 30)));
-    let cluster = Cluster::start_with(side, binary, (data, 3), (flags, None))?;
+    let budget = format!("--memory-bytes={}", 4_u64 << 30);
+    flags.extend((server.side == Side::Holdfast).then_some(budget));
+    let cluster = server.start_with(3, flags, None)?;
     let endpoints = cluster.endpoints().to_vec();
     right(&Config { op: Op::Load, endpoints, conns: 3, inflight: 3, ..pods.clone() })?;
     Ok(cluster)
@@ -136,20 +132,16 @@ impl Trial<'_> {
 
 /// Repeats a command of `ctl member` until the leader accepts it. Returns its output.
 fn change_members(holdfast: &Path, leader: SocketAddr, words: &[&str]) -> Result<String, String> {
-    let (begun, mut command) = (Instant::now(), Command::new(holdfast));
+    let mut command = Command::new(holdfast);
     command
         .args(["ctl", "--command-timeout=60s", &format!("--endpoints={leader}"), "member"])
         .args(words);
     let is_early =
         |what: &str| what.contains("in sync with leader") || what.contains("unhealthy cluster");
-    loop {
-        match output_of(&mut command) {
-            Err(what) if is_early(&what) && begun.elapsed() < PATIENCE => {
-                std::thread::sleep(Duration::from_millis(250))
-            }
-            output => return output,
-        }
-    }
+    retry(PATIENCE, Duration::from_millis(250), || match output_of(&mut command) {
+        Err(what) if is_early(&what) => Err(what),
+        output => Ok(output),
+    })?
 }
 
 /// Updates random pods. After each period it compacts the revisions from before that period.
@@ -162,10 +154,8 @@ fn update(pods: Config, is_over: &AtomicBool) -> Result<Tally, String> {
         all.add(loadgen::run(&updates)?.tally);
         updates.seed = all.revision as u64;
         if revision > 0 {
-            all.add(
-                loadgen::run(&Config { revision, ..Config::new(Op::Compact, &updates.endpoints) })?
-                    .tally,
-            );
+            let compaction = Config { revision, ..Config::new(Op::Compact, &updates.endpoints) };
+            all.add(loadgen::run(&compaction)?.tally);
         }
     }
     Ok(all)

@@ -12,17 +12,14 @@
 //! Worked example: `compare soak --tls --users --archive` takes 80 minutes, and draws `soak-memory.svg`.
 
 use std::net::SocketAddr;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use super::{Table, metrics, right};
-use crate::compare::cluster::{Cluster, Side};
+use crate::compare::cluster::{Cluster, Server, Side};
 use crate::compare::render::chart::{Chart, Series};
-use crate::compare::render::svg;
 use crate::compare::{Options, Setting, disk, joined, write};
 use crate::loadgen::{Config, Footprint, Op, Tls, Usage, nuisance};
 
-const PODS: u64 = 10_000;
 const SNAPSHOT_CYCLES: usize = 10;
 const KILL_CYCLES: usize = 15;
 
@@ -68,10 +65,7 @@ pub(crate) fn run(options: &Options, setting: &Setting) -> Result<bool, String> 
         println!("skipped: the check for growth of {quantity} needs --seconds {needed}");
     }
     let tls = options.tls.then(|| Tls::provide(&setting.certificates)).transpose()?;
-    let soaks = setting
-        .sides
-        .iter()
-        .map(|(side, binary)| Soak::start(*side, binary, &tls, options, setting));
+    let soaks = setting.servers().map(|server| Soak::start(server, &tls, options));
     let soaks: Vec<Soak> = soaks.collect::<Result<_, _>>()?;
     let runs: Vec<_> = std::thread::scope(|scope| {
         let threads: Vec<_> =
@@ -93,7 +87,7 @@ pub(crate) fn run(options: &Options, setting: &Setting) -> Result<bool, String> 
         table.push_judged(&[side.name(), "last"], Ok(cells(last)), is_right);
         etcd_memory = means(last)[0];
         let points = samples.iter().map(|sample| (sample.minute, sample.values[0])).collect();
-        series.push(Series { name: side.name(), colour: svg::colour(*side), points });
+        series.push(Series { side: *side, points });
     }
     let title = "Memory of the leader: 10,000 pods, 300 calls a second";
     let chart = Chart { title, x_label: "minutes", y_label: "resident MiB", series };
@@ -125,29 +119,21 @@ fn cells(samples: &[Sample]) -> String {
 }
 
 impl Soak {
-    fn start(
-        side: Side,
-        binary: &Path,
-        tls: &Option<Tls>,
-        options: &Options,
-        setting: &Setting,
-    ) -> Result<Soak, String> {
+    fn start(server: Server<'_>, tls: &Option<Tls>, options: &Options) -> Result<Soak, String> {
         let mut flags = vec!["--auto-compaction-retention=1m".to_owned()];
-        if options.archive && side == Side::Holdfast {
-            let folder = std::path::absolute(setting.data.join("archive"));
-            flags.push(format!(
-                "--archive-url={}",
-                folder.map_err(|error| error.to_string())?.display()
-            ));
+        if options.archive && server.side == Side::Holdfast {
+            let folder = std::path::absolute(server.data.join("archive"));
+            let folder = folder.map_err(|error| error.to_string())?;
+            flags.push(format!("--archive-url={}", folder.display()));
         }
-        let cluster = Cluster::start_with(side, binary, (&setting.data, 3), (flags, tls.clone()))?;
+        let cluster = server.start_with(3, flags, tls.clone())?;
         let (leader, endpoints) = (cluster.endpoints()[0], cluster.endpoints());
         let token =
             options.users.then(|| nuisance::enable_users(leader, tls.as_ref())).transpose()?;
         let (endpoints, calls_seconds) =
             (vec![leader, endpoints[2]], if options.quick { 4.0 } else { 20.0 });
         let soak = Soak { cluster, endpoints, token, calls_seconds };
-        right(&Config { batch: 50, ..soak.pods(Op::Load) })?;
+        right(&Config { batch: 50, ..soak.load(Op::Load).with_pods() })?;
         Ok(soak)
     }
 
@@ -163,7 +149,8 @@ impl Soak {
     /// Runs one cycle of loads. Returns the 99th percentile latency of its Kubernetes mix.
     fn cycle(&mut self, number: usize) -> Result<Duration, String> {
         let (duration, seed) = (self.calls_seconds, number as u64);
-        let calls = Config { conns: 20, inflight: 8, rate: 300.0, ..self.pods(Op::Kubernetes) };
+        let pods = self.load(Op::Kubernetes).with_pods();
+        let calls = Config { conns: 20, inflight: 8, rate: 300.0, ..pods };
         let report = right(&Config { watchers: 4, prev_kv: true, duration, seed, ..calls })?;
         right(&Config { ttl: 5, calls: Some(1000), conns: 50, ..self.load(Op::LeaseGrant) })?;
         let puts = Config { prefix: "/fan/".into(), keys: 10, rate: 10.0, ..self.load(Op::Put) };
@@ -199,11 +186,6 @@ impl Soak {
     fn load(&self, op: Op) -> Config {
         let (tls, token) = (self.cluster.tls().cloned(), self.token.clone());
         Config { tls, token, warmup: 0.0, ..Config::new(op, &self.endpoints) }
-    }
-
-    fn pods(&self, op: Op) -> Config {
-        let prefix = "/registry/pods/".to_owned();
-        Config { prefix, pods: true, keys: PODS, val_size: 1024, val_max: 4096, ..self.load(op) }
     }
 }
 

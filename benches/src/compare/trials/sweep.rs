@@ -5,17 +5,15 @@
 //!
 //! Worked example: `compare sweep --rows flush-all,delay --seconds 20`.
 
-use std::path::Path;
-use std::thread::ScopedJoinHandle;
 use std::time::Duration;
 
 use holdfast_jepsen::sweep::{Counts, Point, Quantity, Victims};
 
 use super::Table;
-use crate::compare::cluster::Side;
+use crate::compare::cluster::{Server, Side};
 use crate::compare::render::svg::{self, Anchor, Svg};
 use crate::compare::rows::is_named;
-use crate::compare::{Options, Setting, write};
+use crate::compare::{Options, Setting, joined, write};
 
 struct Sweep {
     quantity: Quantity,
@@ -120,19 +118,15 @@ pub(crate) fn run(options: &Options, setting: &Setting) -> Result<bool, String> 
 
 impl Sweep {
     fn measure(&self, point: Point<'_>, setting: &Setting) -> Vec<Series> {
-        let measure =
-            |amount, binary: &Path| Point { amount, ..point }.measure(binary, &setting.data);
         std::thread::scope(|scope| {
-            let begun = setting.sides.iter().map(|(side, binary)| {
-                let begin = |amount: &u32| {
-                    let amount = *amount;
-                    scope.spawn(move || measure(amount, binary))
-                };
-                (*side, Vec::from_iter(self.amounts.iter().map(begin)))
-            });
-            let end = |point: ScopedJoinHandle<'_, _>| point.join().expect("no point panics");
-            let all = Vec::from_iter(begun).into_iter();
-            all.map(|(side, points)| (side, points.into_iter().map(end).collect())).collect()
+            let begun = Vec::from_iter(setting.servers().map(|Server { side, binary, data }| {
+                let begin =
+                    |&amount| scope.spawn(move || Point { amount, ..point }.measure(binary, data));
+                (side, Vec::from_iter(self.amounts.iter().map(begin)))
+            }));
+            let end =
+                |(side, points): (_, Vec<_>)| (side, points.into_iter().map(joined).collect());
+            begun.into_iter().map(end).collect()
         })
     }
 

@@ -7,6 +7,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, Hasher};
 use std::io::{self, ErrorKind};
+use std::mem::take;
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
@@ -25,11 +26,11 @@ const MESSAGE_MAX: usize = 1 << 30;
 const BLOCK_MAX: usize = 1 << 20;
 
 pub(in crate::loadgen) trait Answers {
-    fn message(&mut self, conn: &mut Conn, slot: usize, message: &[u8]);
+    fn message(&mut self, _conn: &mut Conn, _slot: usize, _message: &[u8]) {}
     /// Receives the next raw bytes of a RangeStream answer, whose messages are not reassembled.
     fn bytes(&mut self, _conn: &mut Conn, _slot: usize, _bytes: &[u8]) {}
     /// The slot's stream is over; the slot may be used again at once.
-    fn ended(&mut self, conn: &mut Conn, slot: usize, end: Result<(), String>);
+    fn ended(&mut self, _conn: &mut Conn, _slot: usize, _end: Result<(), String>) {}
 }
 
 /// Whether the client sends further messages on a stream.
@@ -62,13 +63,11 @@ pub(in crate::loadgen) struct Conn {
     authority: String,
     socket: Socket,
     closed: bool,
-    writable: bool,
     /// The read buffer. The frames before `begun` were handled, and the data ends at `filled`.
     input: Vec<u8>,
     begun: usize,
     filled: usize,
     output: Vec<u8>,
-    written: usize,
     next_stream: u32,
     streams: HashMap<u32, usize, BuildHasherDefault<StreamHasher>>,
     slots: Vec<Slot>,
@@ -109,12 +108,10 @@ impl Conn {
             authority: address.to_string(),
             socket,
             closed: false,
-            writable: true,
             input: vec![0; 256 << 10],
             begun: 0,
             filled: 0,
             output: greeting(),
-            written: 0,
             next_stream: 1,
             streams: HashMap::default(),
             slots: (0..slots).map(|_| Slot::default()).collect(),
@@ -190,7 +187,7 @@ impl Conn {
     /// Handles a ready socket: reads its data, passes the answers on, and sends the requests that
     /// follow.
     pub(crate) fn ready(&mut self, writable: bool, readable: bool, answers: &mut impl Answers) {
-        self.writable |= writable;
+        self.socket.is_writable |= writable;
         if self.closed {
             return;
         }
@@ -202,17 +199,8 @@ impl Conn {
 
     /// Sends the waiting data, as far as the socket takes it.
     pub(crate) fn flush(&mut self, answers: &mut impl Answers) {
-        while self.writable && (self.written < self.output.len() || self.socket.holds()) {
-            match self.socket.write(&self.output[self.written..]) {
-                Ok(count) => self.written += count,
-                Err(error) if error.kind() == ErrorKind::WouldBlock => self.writable = false,
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) => return self.close(&format!("write: {}", error.kind()), answers),
-            }
-        }
-        if self.written == self.output.len() {
-            self.output.clear();
-            self.written = 0;
+        if let Err(error) = self.socket.send(&mut self.output) {
+            self.close(&format!("write: {}", error.kind()), answers);
         }
     }
 
@@ -220,9 +208,9 @@ impl Conn {
     fn close(&mut self, why: &str, answers: &mut impl Answers) {
         self.closed = true;
         self.streams.clear();
-        let queued = std::mem::take(&mut self.queued);
+        let queued = take(&mut self.queued);
         for slot in 0..self.slots.len() {
-            let under_way = std::mem::take(&mut self.slots[slot].stream) != 0;
+            let under_way = take(&mut self.slots[slot].stream) != 0;
             if under_way || queued.iter().any(|(queued, _)| *queued == slot) {
                 answers.ended(self, slot, Err(why.to_owned()));
             }
@@ -271,7 +259,7 @@ impl Conn {
     }
 
     fn unblock(&mut self) {
-        for slot in std::mem::take(&mut self.blocked) {
+        for slot in take(&mut self.blocked) {
             self.pump(slot);
         }
     }
@@ -298,7 +286,7 @@ impl Conn {
     /// Handles all whole frames that have arrived. The rest stays in the buffer, and moves only
     /// when the free space runs short.
     fn frames(&mut self, answers: &mut impl Answers) -> Result<(), String> {
-        let input = std::mem::take(&mut self.input);
+        let input = take(&mut self.input);
         let mut rest = &input[self.begun..self.filled];
         while let Some(frame) = frame::next_frame(&mut rest)? {
             self.frame(frame, answers)?;
@@ -311,7 +299,7 @@ impl Conn {
             (self.begun, self.filled) = (0, left);
         }
         if self.unconfirmed >= CONN_WINDOW / 2 {
-            confirm(&mut self.output, 0, &mut self.unconfirmed);
+            frame::put_window_update(&mut self.output, 0, take(&mut self.unconfirmed));
         }
         Ok(())
     }
@@ -411,7 +399,7 @@ impl Conn {
         let state = &mut self.slots[slot];
         state.unconfirmed += frame.payload.len() as u32;
         if state.unconfirmed >= STREAM_WINDOW / 2 && !ends {
-            confirm(&mut self.output, frame.stream, &mut state.unconfirmed);
+            frame::put_window_update(&mut self.output, frame.stream, take(&mut state.unconfirmed));
         }
         let payload = unpadded(frame.payload, frame.flags)?;
         if state.is_raw {
@@ -432,7 +420,7 @@ impl Conn {
         payload: &[u8],
         answers: &mut impl Answers,
     ) -> Result<(), String> {
-        let mut joined = std::mem::take(&mut self.slots[slot].partial);
+        let mut joined = take(&mut self.slots[slot].partial);
         let mut rest = payload;
         if !joined.is_empty() {
             joined.extend_from_slice(payload);
@@ -520,15 +508,8 @@ fn greeting() -> Vec<u8> {
     frame(&mut output, 12, frame::SETTINGS, 0, 0);
     output.extend_from_slice(&[0, 2, 0, 0, 0, 0, 0, 4]); // no push; initial stream window
     output.extend_from_slice(&STREAM_WINDOW.to_be_bytes());
-    frame(&mut output, 4, frame::WINDOW_UPDATE, 0, 0);
-    output.extend_from_slice(&(CONN_WINDOW - frame::WINDOW as u32).to_be_bytes());
+    frame::put_window_update(&mut output, 0, CONN_WINDOW - frame::WINDOW as u32);
     output
-}
-
-/// Sends a WINDOW_UPDATE that returns the `unconfirmed` received bytes to the server's window.
-fn confirm(output: &mut Vec<u8>, stream: u32, unconfirmed: &mut u32) {
-    frame(output, 4, frame::WINDOW_UPDATE, 0, stream);
-    output.extend_from_slice(&std::mem::take(unconfirmed).to_be_bytes());
 }
 
 fn verdict(http: Option<u32>, trailers: &Head, partial: bool) -> Result<(), String> {

@@ -129,6 +129,11 @@ pub(in crate::loadgen) fn frame(
     out.extend_from_slice(&stream.to_be_bytes());
 }
 
+pub(in crate::loadgen) fn put_window_update(out: &mut Vec<u8>, stream: u32, bytes: u32) {
+    frame(out, 4, WINDOW_UPDATE, 0, stream);
+    out.extend_from_slice(&bytes.to_be_bytes());
+}
+
 /// Sets the length in the frame header at offset `head`, after the payload has been written.
 pub(in crate::loadgen) fn close_frame(out: &mut [u8], head: usize) {
     let length = (out.len() - head - HEAD) as u32;

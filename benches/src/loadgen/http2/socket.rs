@@ -20,13 +20,18 @@ const READ_BYTES: usize = 128 << 10;
 pub(in crate::loadgen) struct Socket {
     tcp: TcpStream,
     records: Option<Box<Records>>,
+    /// The caller sets this when the system reports room.
+    pub is_writable: bool,
+    /// The bytes at the beginning of the caller's output that were sent already.
+    written: usize,
 }
 
 impl Socket {
     pub(crate) fn new(tcp: TcpStream, session: Option<Connection>) -> io::Result<Socket> {
         tcp.set_nodelay(true)?;
         tcp.set_nonblocking(true)?;
-        Ok(Socket { tcp, records: session.map(Records::new).map(Box::new) })
+        let records = session.map(Records::new).map(Box::new);
+        Ok(Socket { tcp, records, is_writable: true, written: 0 })
     }
 
     pub(crate) fn tcp(&self) -> &TcpStream {
@@ -41,16 +46,29 @@ impl Socket {
         }
     }
 
-    /// Writes as much as the system takes. Some data may stay buffered until the next write (law 2).
-    pub(crate) fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        match &mut self.records {
-            Some(records) => records.write(&mut self.tcp, bytes),
-            None => self.tcp.write(bytes),
+    /// Sends as much of `output` as the system takes, and empties it when all is sent.
+    pub(crate) fn send(&mut self, output: &mut Vec<u8>) -> io::Result<()> {
+        while self.is_writable && (self.written < output.len() || self.holds()) {
+            let written = match &mut self.records {
+                Some(records) => records.write(&mut self.tcp, &output[self.written..]),
+                None => self.tcp.write(&output[self.written..]),
+            };
+            match written {
+                Ok(count) => self.written += count,
+                Err(error) if error.kind() == ErrorKind::WouldBlock => self.is_writable = false,
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
         }
+        if self.written == output.len() {
+            output.clear();
+            self.written = 0;
+        }
+        Ok(())
     }
 
     /// Whether data waits to be sent: data of an earlier write, or messages of TLS itself.
-    pub(crate) fn holds(&self) -> bool {
+    fn holds(&self) -> bool {
         self.records.as_ref().is_some_and(|records| records.session.wants_write())
     }
 }

@@ -37,12 +37,10 @@ struct Stream {
 pub(super) struct Peer {
     socket: Socket,
     open: bool,
-    writable: bool,
     input: Vec<u8>,
     filled: usize,
     greeted: bool,
     output: Vec<u8>,
-    written: usize,
     decoder: Decoder,
     streams: BTreeMap<u32, Stream>,
     unconfirmed: u32,
@@ -56,17 +54,14 @@ impl Peer {
         frame(&mut output, 6, frame::SETTINGS, 0, 0);
         output.extend_from_slice(&[0, 4]);
         output.extend_from_slice(&STREAM_WINDOW.to_be_bytes());
-        frame(&mut output, 4, frame::WINDOW_UPDATE, 0, 0);
-        output.extend_from_slice(&CONN_WINDOW.to_be_bytes());
+        frame::put_window_update(&mut output, 0, CONN_WINDOW);
         Peer {
             socket,
             open: true,
-            writable: true,
             input: vec![0; 256 << 10],
             filled: 0,
             greeted: false,
             output,
-            written: 0,
             decoder: Decoder::default(),
             streams: BTreeMap::new(),
             unconfirmed: 0,
@@ -76,7 +71,7 @@ impl Peer {
 
     pub(crate) fn attend(&mut self, writable: bool, canned: &mut Canned) -> Noticed {
         let mut noticed = Noticed::default();
-        self.writable |= writable;
+        self.socket.is_writable |= writable;
         while self.open {
             match self.socket.read(&mut self.input[self.filled..]) {
                 Ok(0) => self.open = false,
@@ -106,21 +101,7 @@ impl Peer {
     }
 
     pub(super) fn flush(&mut self) {
-        while self.open
-            && self.writable
-            && (self.written < self.output.len() || self.socket.holds())
-        {
-            match self.socket.write(&self.output[self.written..]) {
-                Ok(count) => self.written += count,
-                Err(error) if error.kind() == ErrorKind::WouldBlock => self.writable = false,
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(_) => self.open = false,
-            }
-        }
-        if self.written == self.output.len() {
-            self.output.clear();
-            self.written = 0;
-        }
+        self.open = self.open && self.socket.send(&mut self.output).is_ok();
         if !self.open {
             // The client notices the end, as with any server that is gone.
             let _ = self.socket.tcp().shutdown(std::net::Shutdown::Both);
@@ -148,8 +129,7 @@ impl Peer {
         self.input.copy_within(from..self.filled, 0);
         self.filled = left;
         if self.unconfirmed >= CONN_WINDOW / 2 {
-            frame(&mut self.output, 4, frame::WINDOW_UPDATE, 0, 0);
-            self.output.extend_from_slice(&std::mem::take(&mut self.unconfirmed).to_be_bytes());
+            frame::put_window_update(&mut self.output, 0, std::mem::take(&mut self.unconfirmed));
         }
         Ok(())
     }
