@@ -32,7 +32,6 @@ const ANSWER: Bytes =
 
 struct Client {
     next: u32,
-    timeout: bool,
     block: Vec<u8>,
 }
 
@@ -40,8 +39,9 @@ impl Client {
     fn new(timeout: bool) -> Client {
         // After the first request, all header fields take one byte each. Five of them are in the
         // dynamic table.
-        let block = vec![0x83, 0x86, 0xc2, 0xc1, 0xc0, 0xbf, 0xbe];
-        Client { next: 1, timeout, block }
+        let indexed = [0x83, 0x86, 0xc2, 0xc1, 0xc0, 0xbf, 0xbe];
+        let written: &[u8] = if timeout { b"\0\x0cgrpc-timeout\x054999m" } else { b"" };
+        Client { next: 1, block: [&indexed, written].concat() }
     }
 
     fn hello(&mut self, out: &mut Vec<u8>) {
@@ -66,13 +66,8 @@ impl Client {
     }
 
     fn batch(&mut self, calls: usize, out: &mut Vec<u8>) {
-        for _ in 0..calls {
-            let mut block = self.block.clone();
-            if self.timeout {
-                block.extend_from_slice(b"\0\x0cgrpc-timeout\x054999m");
-            }
-            self.call(&block, out);
-        }
+        let block = self.block.clone();
+        (0..calls).for_each(|_| self.call(&block, out));
     }
 
     fn call(&mut self, block: &[u8], out: &mut Vec<u8>) {
@@ -99,7 +94,6 @@ trait Server {
 
 struct Ours {
     connection: Connection,
-    names: Slots,
     events: Vec<FromClient>,
 }
 
@@ -116,13 +110,13 @@ impl Names for Slots {
 impl Server for Ours {
     fn new() -> Ours {
         let connection = Connection::new(Http2Options::default(), Instant(0));
-        Ours { connection, names: Slots, events: Vec::new() }
+        Ours { connection, events: Vec::new() }
     }
 
     fn serve(&mut self, bytes: &[u8]) -> usize {
         let mut answered = 0;
         for part in bytes.chunks(64 << 10) {
-            self.connection.receive(Instant(0), part, &mut self.names);
+            self.connection.receive(Instant(0), part, &mut Slots);
             std::mem::swap(&mut self.events, self.connection.events());
             for event in self.events.drain(..) {
                 let FromClient::Call(call) = event else { continue };

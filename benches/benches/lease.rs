@@ -16,7 +16,7 @@ use holdfast_core::limits::Limits;
 use holdfast_core::node::fact::Fact;
 use holdfast_net::call::StreamId;
 
-use rig::{Rig, Times, put};
+use rig::{Pieces, Rig, Times, put};
 
 /// The number of requests in one turn.
 const BATCH: i64 = 500;
@@ -42,7 +42,7 @@ fn main() {
     }
     println!("{leases} leases of {TTL} s with a key each, which end while the member stands still");
     std::thread::sleep(Duration::from_secs(TTL as u64 + 1));
-    rig.pieces.clear();
+    rig.pieces = Pieces::default();
     expire(&mut rig, leases as usize);
     rig.pieces.show("processor time of the turns");
 }

@@ -11,7 +11,7 @@ use holdfast_core::api::request::{Identity, Op, Put};
 use holdfast_core::api::response::Member;
 use holdfast_core::entry::codec;
 use holdfast_core::entry::command::Command;
-use holdfast_core::id::{ClusterId, Incarnation, LeaseId, MemberId, Position, RequestId};
+use holdfast_core::id::{ClusterId, Incarnation, MemberId, Position, RequestId};
 use holdfast_core::limits::Limits;
 use holdfast_core::machine::{self, Applied, Machine};
 use holdfast_core::message::SnapshotMeta;
@@ -59,10 +59,7 @@ impl Rig {
             op: Op::Put(Put {
                 key: format!("/bench/{:08}", self.rng.below(KEYS)).into(),
                 value: vec![b'v'; 256].into(),
-                lease: LeaseId::NONE,
-                prev_kv: false,
-                ignore_value: false,
-                ignore_lease: false,
+                ..Put::default()
             }),
         };
         (0..puts).map(command).collect()
@@ -114,8 +111,8 @@ fn puts(criterion: &mut Criterion) {
     group.sample_size(20).measurement_time(Duration::from_secs(2));
     for puts in [1, 64, 1024] {
         group.throughput(Throughput::Elements(puts));
-        group.bench_with_input(BenchmarkId::from_parameter(puts), &puts, |bencher, puts| {
-            bencher.iter_custom(|rounds| (0..rounds).map(|_| rig.batch(*puts)).sum());
+        group.bench_function(BenchmarkId::from_parameter(puts), |bencher| {
+            bencher.iter_custom(|rounds| (0..rounds).map(|_| rig.batch(puts)).sum());
         });
     }
     group.finish();

@@ -16,7 +16,7 @@ use holdfast_core::id::LeaseId;
 use holdfast_core::limits::Limits;
 use holdfast_core::watch::{WatchCreate, WatchRequest, WatchStreamId};
 
-use rig::Rig;
+use rig::{Pieces, Rig};
 
 /// Keys written in one turn.
 const BATCH: u64 = 1000;
@@ -43,7 +43,7 @@ fn main() {
 }
 
 fn fill(rig: &mut Rig, keys: u64, lease: LeaseId) {
-    rig.pieces.clear();
+    rig.pieces = Pieces::default();
     for from in (0..keys).step_by(BATCH as usize) {
         let mut last = None;
         for key in from..(from + BATCH).min(keys) {
@@ -67,7 +67,7 @@ fn remove(rig: &mut Rig) -> i64 {
 }
 
 fn timed(rig: &mut Rig, what: &str, query: Query) -> AnswerBody {
-    rig.pieces.clear();
+    rig.pieces = Pieces::default();
     let begun = Instant::now();
     let call = rig.ask(query);
     let answer = rig.wait(call).expect("it is not refused");
@@ -86,16 +86,7 @@ fn run_until_idle(rig: &mut Rig) {
 fn watch(rig: &mut Rig, stream: u64, keys: KeyRange) {
     let stream = WatchStreamId(stream);
     rig.open(stream);
-    let create = WatchCreate {
-        id: 0,
-        keys,
-        start: 0,
-        progress_notify: false,
-        no_put: false,
-        no_delete: false,
-        prev_kv: false,
-        fragment: true,
-    };
+    let create = WatchCreate { keys, fragment: true, ..WatchCreate::default() };
     let (hub, view) = rig.edge.watches();
     let view = view.clone();
     hub.request(stream, WatchRequest::Create(create), &view);

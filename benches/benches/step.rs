@@ -8,7 +8,7 @@ use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_m
 use holdfast_core::api::request::{Ask, Identity, Op, Put, Request};
 use holdfast_core::api::response::Member;
 use holdfast_core::entry::HardState;
-use holdfast_core::id::{Incarnation, LeaseId, MemberId, RequestId, WalSeq};
+use holdfast_core::id::{Incarnation, MemberId, RequestId, WalSeq};
 use holdfast_core::limits::Limits;
 use holdfast_core::machine;
 use holdfast_core::message::SnapshotMeta;
@@ -105,14 +105,8 @@ impl Rig {
 }
 
 fn put(number: u64) -> Put {
-    Put {
-        key: format!("/bench/{number:08}").into(),
-        value: vec![b'v'; 256].into(),
-        lease: LeaseId::NONE,
-        prev_kv: false,
-        ignore_value: false,
-        ignore_lease: false,
-    }
+    let (key, value) = (format!("/bench/{number:08}").into(), vec![b'v'; 256].into());
+    Put { key, value, ..Put::default() }
 }
 
 fn batches(criterion: &mut Criterion) {
@@ -120,7 +114,7 @@ fn batches(criterion: &mut Criterion) {
     group.sample_size(20).measurement_time(Duration::from_secs(2));
     for puts in [1, 64, 1024] {
         group.throughput(Throughput::Elements(puts));
-        group.bench_with_input(BenchmarkId::from_parameter(puts), &puts, |bencher, puts| {
+        group.bench_function(BenchmarkId::from_parameter(puts), |bencher| {
             let mut rig = Rig::new();
             bencher.iter_custom(|rounds| {
                 let mut took = Duration::ZERO;
@@ -129,10 +123,10 @@ fn batches(criterion: &mut Criterion) {
                         rig = Rig::new();
                     }
                     let begun = Clock::now();
-                    rig.give(*puts);
+                    rig.give(puts);
                     let answers = rig.turns();
                     took += begun.elapsed();
-                    assert_eq!(answers, *puts, "each put is answered");
+                    assert_eq!(answers, puts, "each put is answered");
                 }
                 took
             });

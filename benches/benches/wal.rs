@@ -49,7 +49,7 @@ impl Rig {
     }
 
     fn durable(&mut self, records: u64, length: usize) {
-        let data = bytes(length);
+        let data = bytes::Bytes::from(vec![b'v'; length]);
         let entry = |index| Entry {
             at: Position::new(index, 1),
             kind: EntryKind::Normal,
@@ -88,10 +88,6 @@ impl Rig {
     }
 }
 
-fn bytes(length: usize) -> bytes::Bytes {
-    vec![b'v'; length].into()
-}
-
 fn durable_batches(criterion: &mut Criterion) {
     let folder = TempDir::with_prefix_in("bench-wal-", env!("CARGO_TARGET_TMPDIR"));
     let folder = folder.expect("the target folder can be written");
@@ -101,13 +97,9 @@ fn durable_batches(criterion: &mut Criterion) {
     group.sample_size(30).measurement_time(Duration::from_secs(3));
     for records in [1, 64, 1024] {
         group.throughput(Throughput::Elements(records));
-        group.bench_with_input(
-            BenchmarkId::from_parameter(records),
-            &records,
-            |bencher, records| {
-                bencher.iter(|| rig.durable(*records, RECORD_BYTES));
-            },
-        );
+        group.bench_function(BenchmarkId::from_parameter(records), |bencher| {
+            bencher.iter(|| rig.durable(records, RECORD_BYTES));
+        });
     }
     group.finish();
     let mut group = criterion.benchmark_group("wal/durable_block");

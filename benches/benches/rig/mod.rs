@@ -40,14 +40,6 @@ impl Times {
         self.0.push(took);
     }
 
-    pub(crate) fn clear(&mut self) {
-        self.0.clear();
-    }
-
-    pub(crate) fn longest(&self) -> Duration {
-        self.0.iter().max().copied().unwrap_or_default()
-    }
-
     /// The median, the 99th percentile, the longest duration, and the number of durations.
     pub(crate) fn show(&mut self) -> String {
         self.0.sort_unstable();
@@ -61,8 +53,7 @@ impl Times {
 
 pub(crate) fn put(key: String, value_bytes: usize, lease: LeaseId) -> Query {
     let (key, value) = (key.into(), vec![b'v'; value_bytes].into());
-    let put = Put { key, value, lease, prev_kv: false, ignore_value: false, ignore_lease: false };
-    Query::Write(Write::Put(put))
+    Query::Write(Write::Put(Put { key, value, lease, ..Put::default() }))
 }
 
 pub(crate) fn cpu() -> Duration {
@@ -83,12 +74,6 @@ pub(crate) struct Pieces {
 }
 
 impl Pieces {
-    pub(crate) fn clear(&mut self) {
-        for times in [&mut self.turn, &mut self.announce, &mut self.answer, &mut self.watch] {
-            times.clear();
-        }
-    }
-
     pub(crate) fn show(&mut self, what: &str) {
         println!("  {what}: median / p99 / longest");
         println!("    driver   {}", self.turn.show());
