@@ -6,7 +6,7 @@ use std::sync::Arc;
 use holdfast_core::api::key_range::{KeyRange, RangeEnd};
 use holdfast_core::id::RevSub;
 use holdfast_core::store::View;
-use holdfast_storage::disk::{FileName, Image, MemoryDisk};
+use holdfast_storage::disk::MemoryDisk;
 use holdfast_storage::engine::{Engine, EngineOptions, Inspection, ValueCache};
 
 use crate::patch::patched;
@@ -16,12 +16,9 @@ use crate::seeds;
 /// checkpoint must be readable to its end, or return errors.
 pub fn checkpoint(data: &[u8]) {
     let Some((base, patches)) = data.split_first() else { return };
-    let good = seeds::checkpoint(*base);
-    let names: Vec<FileName> = good.keys().cloned().collect();
-    let mut files: Vec<Vec<u8>> = good.values().cloned().collect();
+    let (names, mut files): (Vec<_>, Vec<_>) = seeds::checkpoint(*base).into_iter().unzip();
     patched(&mut files, patches);
-    let image: Image = names.into_iter().zip(files).collect();
-    let disk = Arc::new(MemoryDisk::from_image(image));
+    let disk = Arc::new(MemoryDisk::from_image(names.into_iter().zip(files).collect()));
     let options =
         EngineOptions { cache: Arc::new(ValueCache::new(64 << 10)), ..EngineOptions::default() };
     if let Ok(readable) = Inspection::new(disk.clone(), &options) {

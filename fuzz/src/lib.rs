@@ -42,6 +42,19 @@ pub use transfers::transfer;
 pub use txn::txn_vs_model;
 pub use wal::wal_replay;
 
+/// Parses the input as an answer of S3, as an answer of a proxy, and as proxy variables.
+pub use holdfast_datadir::archive::fuzz_s3 as s3;
+/// Runs a program of frames, replies and times on one HTTP/2 connection.
+pub use holdfast_net::http2::fuzz_http2 as http2;
+/// Converts JSON from a client of the gateway.
+pub use holdfast_net::json::fuzz_json as json;
+/// Handles bytes from a peer: frames, messages and the handshake.
+pub use holdfast_net::peer::fuzz_peer_frame as peer_frame;
+/// Decodes bytes from a client as every type of request.
+pub use holdfast_net::wire::fuzz_wire as wire;
+/// Reads the input as keys and as a chain of certificates, in PEM and in DER.
+pub use holdfast_tls::fuzz_certificates as certificates;
+
 /// The size of a tree page in bytes.
 const PAGE: usize = 4096;
 
@@ -68,36 +81,6 @@ pub const TARGETS: [Target; 18] = [
     ("certificates", certificates),
     ("kubernetes", kubernetes),
 ];
-
-/// Handles bytes from a peer: frames, messages and the handshake.
-pub fn peer_frame(data: &[u8]) {
-    holdfast_net::peer::fuzz_peer_frame(data);
-}
-
-/// Decodes bytes from a client as every type of request.
-pub fn wire(data: &[u8]) {
-    holdfast_net::wire::fuzz_wire(data);
-}
-
-/// Converts JSON from a client of the gateway.
-pub fn json(data: &[u8]) {
-    holdfast_net::json::fuzz_json(data);
-}
-
-/// Parses the input as an answer of S3, as an answer of a proxy, and as proxy variables.
-pub fn s3(data: &[u8]) {
-    holdfast_datadir::archive::fuzz_s3(data);
-}
-
-/// Reads the input as keys and as a chain of certificates, in PEM and in DER.
-pub fn certificates(data: &[u8]) {
-    holdfast_tls::fuzz_certificates(data);
-}
-
-/// Runs a program of frames, replies and times on one HTTP/2 connection.
-pub fn http2(data: &[u8]) {
-    holdfast_net::http2::fuzz_http2(data);
-}
 
 /// Decodes the data of a log entry. If it is accepted, encoding and decoding it again must have the
 /// same result.

@@ -264,9 +264,7 @@ fn op(choices: &mut Choices<'_>) -> Op {
             key,
             value: Bytes::from_static(b"v"),
             lease: LeaseId(i64::from(choices.byte() % 3)),
-            prev_kv: false,
-            ignore_value: false,
-            ignore_lease: false,
+            ..Put::default()
         }),
     }
 }

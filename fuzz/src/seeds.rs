@@ -4,7 +4,6 @@
 //! They are deterministic, so an input has the same effect on every machine, as long as the formats
 //! do not change.
 
-use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
 
 use bytes::{Bytes, BytesMut};
@@ -30,7 +29,7 @@ use holdfast_core::node::output::Reclaim;
 use holdfast_core::store::View;
 use holdfast_net::peer::encode_frame;
 use holdfast_net::proto::etcdserverpb as pb;
-use holdfast_storage::disk::{Disk, DiskOp, Image, MemoryDisk, Token};
+use holdfast_storage::disk::{Disk, Image, MemoryDisk};
 use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions, Sizes};
 use holdfast_storage::tree::Tree;
 use prost::Message as _;
@@ -347,11 +346,9 @@ fn make_checkpoint(keys: u64) -> Image {
 pub(crate) fn save(engine: &mut Engine, disk: &MemoryDisk) {
     let (at, mut ops) = (engine.snapshot().mark().applied, Vec::new());
     assert!(engine.begin_checkpoint(meta(at), Reclaim::Nothing, &mut ops), "nothing else runs");
-    let mut orders: VecDeque<(Token, DiskOp)> = ops.into();
-    while let Some((token, op)) = orders.pop_front() {
-        let mut ops = Vec::new();
+    while !ops.is_empty() {
+        let (token, op) = ops.remove(0);
         engine.completed(token.number, disk.perform(op), &mut ops);
-        orders.extend(ops);
     }
 }
 
@@ -388,14 +385,7 @@ fn make_pages(keys: u32) -> Vec<[u8; 4096]> {
 }
 
 fn put(key: Bytes, value: Bytes) -> Put {
-    Put {
-        key,
-        value,
-        lease: LeaseId::NONE,
-        prev_kv: false,
-        ignore_value: false,
-        ignore_lease: false,
-    }
+    Put { key, value, ..Put::default() }
 }
 
 fn commands() -> Vec<Command> {
