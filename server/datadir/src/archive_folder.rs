@@ -11,7 +11,7 @@ use holdfast_archive::name::{BASES, LOGS, Name};
 use holdfast_core::id::ClusterId;
 use holdfast_core::store::Cause;
 use holdfast_settings::archive_url::{Kind, kind};
-use holdfast_settings::config::{ArchiveFlags, Config};
+use holdfast_settings::config::{ArchiveFlags, Config, cluster_text, urls_text};
 
 use crate::datadir::cause::unfit;
 use crate::shell::quoted;
@@ -42,19 +42,14 @@ pub fn refuse_as_data_dir(config: &Config) -> Result<(), Cause> {
 /// The command that restores the newest state of a member's archive into its data directory.
 /// `cluster` chooses among the archives at the URL.
 pub fn restore_command(config: &Config, archive: &ArchiveFlags, cluster: ClusterId) -> String {
-    let members = config
-        .initial_cluster
-        .iter()
-        .flat_map(|member| member.peer_urls.iter().map(|url| format!("{}={url}", member.name)));
-    let own = config.initial_advertise_peer.iter().map(ToString::to_string);
     let flags = [
         ("from", Some(format!("{}/{:016x}", archive.url.trim_end_matches('/'), cluster.0))),
         ("archive-keys", archive.keys.as_ref().map(|_| "SECRET-KEY-FILE".to_owned())),
         ("data-dir", Some(config.data_dir.display().to_string())),
         ("wal-dir", config.wal_dir.as_ref().map(|path| path.display().to_string())),
         ("name", Some(config.name.clone())),
-        ("initial-advertise-peer-urls", Some(Vec::from_iter(own).join(","))),
-        ("initial-cluster", Some(Vec::from_iter(members).join(","))),
+        ("initial-advertise-peer-urls", Some(urls_text(&config.initial_advertise_peer))),
+        ("initial-cluster", Some(cluster_text(&config.initial_cluster))),
         ("initial-cluster-token", Some(config.initial_cluster_token.clone())),
     ];
     let flags = flags

@@ -54,7 +54,9 @@ pub use gates::{FeatureGates, GATES};
 use scan::{Scanned, Values};
 pub use sections::archive::ArchiveFlags;
 pub use sections::auth::{AuthFlags, TokenFlag};
-pub use sections::cluster::{ClusterState, InitialMember, check_advertised, initial_members};
+pub use sections::cluster::{
+    ClusterState, InitialMember, check_advertised, cluster_text, initial_members, urls_text,
+};
 pub use sections::discovery::{Discovery, DiscoveryService};
 pub use sections::http::HttpFlags;
 pub use sections::tls::{TlsFlags, check_enforceable};

@@ -20,7 +20,7 @@ use std::net::SocketAddr;
 use holdfast_core::store::Cause;
 use holdfast_net::runtime::address::preferred_address;
 use holdfast_net::runtime::aside::resolve;
-use holdfast_settings::config::MemberUrl;
+use holdfast_settings::config::{MemberUrl, urls_text};
 use tracing::{info, warn};
 
 use super::clients::named;
@@ -107,11 +107,10 @@ async fn address(url: &MemberUrl) -> Option<SocketAddr> {
 }
 
 fn missing(own: Own<'_>, parts: &[String], failures: &[String]) -> String {
-    let urls: Vec<&str> = own.peer_urls.iter().map(MemberUrl::as_str).collect();
     let mut text = format!(
         "cannot find local etcd member {:?} in SRV records: none leads to --initial-advertise-peer-urls={}",
         own.name,
-        urls.join(",")
+        urls_text(own.peer_urls)
     );
     if !parts.is_empty() {
         text.push_str(&format!("; found {}", parts.join(",")));

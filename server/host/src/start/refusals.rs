@@ -15,7 +15,7 @@ use holdfast_core::fencing::advice::{Addressee, Finding, Remedy};
 use holdfast_core::id::MemberId;
 use holdfast_core::store::FaultKind;
 use holdfast_member::identity::Hex;
-use holdfast_settings::config::Config;
+use holdfast_settings::config::{Config, urls_text};
 use holdfast_storage::disk;
 use holdfast_storage::wal::Wal;
 use tracing::{error, info};
@@ -75,9 +75,7 @@ fn advice(kind: FaultKind, config: &Config, id: Option<MemberId>) -> Option<Stri
     let id = if let FaultKind::AlreadyStarted(_, known) = kind { Some(known) } else { id };
     // If the id is unknown, the name is used: `member replace` then matches by peer URLs.
     let id = &id.map_or(name.clone(), |id| Hex(id.0).to_string());
-    let urls: Vec<String> =
-        config.initial_advertise_peer.iter().map(|url| url.to_string()).collect();
-    let peer_urls = &urls.join(",");
+    let peer_urls = &urls_text(&config.initial_advertise_peer);
     let replace = format!(
         "`holdfast ctl member replace {id} --name {name} --peer-urls {peer_urls}` replaces this member \
          while a majority runs: move its files aside first"

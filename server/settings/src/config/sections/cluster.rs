@@ -84,7 +84,9 @@ pub(crate) fn check(members: Vec<InitialMember>, name: &str) -> Result<Vec<Initi
     let duplicate =
         members.iter().flat_map(|member| &member.peer_urls).find(|url| !seen.insert(*url));
     match duplicate {
-        Some(url) => Err(format!("initial cluster {} has duplicate url {url}", show(&members))),
+        Some(url) => {
+            Err(format!("initial cluster {} has duplicate url {url}", cluster_text(&members)))
+        }
         None => Ok(members),
     }
 }
@@ -107,11 +109,11 @@ pub fn check_advertised(
         _ if !missing.is_empty() => format!(
             "--initial-cluster has {} but missing from --initial-advertise-peer-urls={}",
             missing.join(","),
-            join(advertised)
+            urls_text(advertised)
         ),
         Some(url) => format!(
             "--initial-advertise-peer-urls has {url} but missing from --initial-cluster={}",
-            show(members)
+            cluster_text(members)
         ),
         None => return Ok(()),
     };
@@ -125,13 +127,15 @@ pub fn check_advertised(
     }
 }
 
-fn show(members: &[InitialMember]) -> String {
+/// The members, as `--initial-cluster` lists them.
+pub fn cluster_text(members: &[InitialMember]) -> String {
     let parts = members
         .iter()
         .flat_map(|member| member.peer_urls.iter().map(|url| format!("{}={url}", member.name)));
     parts.collect::<Vec<_>>().join(",")
 }
 
-fn join(urls: &[MemberUrl]) -> String {
+/// The URLs, as a flag lists them.
+pub fn urls_text(urls: &[MemberUrl]) -> String {
     urls.iter().map(MemberUrl::as_str).collect::<Vec<_>>().join(",")
 }
