@@ -87,7 +87,7 @@ async fn operate(member: Member, config: &Config) -> Result<i32, Error> {
     let mut signals = Signals::listen()?;
     let failed = async {
         if member.ready().await.is_ok() {
-            start::announce_readiness();
+            start::announce_readiness("member");
         }
         member.failed().await
     };

@@ -393,11 +393,7 @@ impl Client {
         request: Bytes,
     ) -> BoxFuture<'_, Result<Bytes, Failure>> {
         Box::pin(async move {
-            let (bytes, max) = (request.len(), self.options.send_max);
-            if bytes > max {
-                let text = format!("trying to send message larger than max ({bytes} vs. {max})");
-                return Err(Status::resource_exhausted(text).into());
-            }
+            check_size(request.len(), self.options.send_max)?;
             let has_others = self.targets.len() > 1;
             let mut attempt = 1;
             loop {
@@ -605,6 +601,15 @@ async fn open_route(target: &Route, options: &Options) -> io::Result<Link> {
         }
         opened => opened,
     }
+}
+
+/// Refuses a request of more than `max` bytes, as etcd's client does.
+pub fn check_size(bytes: usize, max: usize) -> Result<(), Status> {
+    if bytes > max {
+        let text = format!("trying to send message larger than max ({bytes} vs. {max})");
+        return Err(Status::resource_exhausted(text));
+    }
+    Ok(())
 }
 
 fn metadata(token: &Token) -> MetadataMap {

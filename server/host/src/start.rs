@@ -562,16 +562,17 @@ fn past(config: &Config, disk: &dyn Disk) -> Result<Past, Fault> {
     Err(Fault::of(FaultKind::LostBirth, what, config.data_dir.display().to_string(), cause))
 }
 
-/// As [`tell_service_manager`], but only logs a failure.
-pub fn announce_readiness() {
+/// Tells the service manager that this process is ready. A failure is only logged, with `who` as the
+/// name of the process.
+pub fn announce_readiness(who: &str) {
     if let Err(error) = tell_service_manager() {
-        warn!(%error, "the service manager could not be told that this member is ready");
+        warn!(%error, "the service manager could not be told that this {who} is ready");
     }
 }
 
 /// Tells systemd that the member is ready (sd_notify(3)). systemd kills units of type `notify`,
 /// such as etcd's, if they never say so.
-pub fn tell_service_manager() -> std::io::Result<()> {
+fn tell_service_manager() -> std::io::Result<()> {
     let Some(place) = std::env::var_os("NOTIFY_SOCKET") else { return Ok(()) };
     let address = match place.as_bytes().strip_prefix(b"@") {
         Some(name) => SocketAddr::from_abstract_name(name)?,

@@ -39,13 +39,12 @@ use std::time::Duration;
 
 use holdfast_core::store::Fault;
 use holdfast_host::start::supervisor::Signals;
-use holdfast_host::start::{connections_max, tell_service_manager};
+use holdfast_host::start::{announce_readiness, connections_max};
 use holdfast_http_api::http::member_pages::{accept_within, bind};
-use holdfast_member::config::STREAM_BYTES_MAX;
 use holdfast_member::reception::{
     Accepted, ClientPort, ConnectionAcceptor, ConnectionLimit, Readiness, Spread,
 };
-use holdfast_net::grpc::{GrpcOptions, Streams};
+use holdfast_net::grpc::GrpcOptions;
 use holdfast_net::runtime::RuntimeTimer;
 use holdfast_net::runtime::socket::{Listener, Socket};
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
@@ -61,7 +60,6 @@ use members::{Members, Registration};
 pub(crate) use options::FLAGS;
 use options::Options;
 use pages::Pages;
-use space::Space;
 use upstream::Upstream;
 
 /// How long the proxy waits for its clients to disconnect before it ends.
@@ -79,13 +77,6 @@ impl Spread<Socket> for ThisThread {
     }
 }
 
-struct Started {
-    proxy: Rc<Proxy>,
-    listener: Listener,
-    port: Rc<ClientPort>,
-    reception: Rc<ConnectionAcceptor<TokioRuntime>>,
-}
-
 /// Serves clients until a signal comes.
 ///
 /// # Errors
@@ -96,15 +87,15 @@ pub(crate) async fn run(flags: &Flags, mut signals: Signals) -> Result<i32, Faul
         signal = signals.next() => return Ok(signal),
         started = start(flags) => started?,
     };
-    let Started { proxy, listener, port, reception } = started;
+    let (listener, port, reception) = started;
     let receive = |client, place| {
         let (reception, port) = (reception.clone(), port.clone());
         spawn_local(async move { reception.receive(&port, client, place).await });
     };
     let signal = accept(listener, connections_max(), &mut signals, receive).await;
-    proxy.streams.drain();
+    reception.streams.drain();
     let gone = async {
-        while proxy.streams.connections() > 0 {
+        while reception.streams.connections() > 0 {
             sleep(Duration::from_millis(10)).await;
         }
     };
@@ -113,7 +104,9 @@ pub(crate) async fn run(flags: &Flags, mut signals: Signals) -> Result<i32, Faul
     Ok(signal)
 }
 
-async fn start(flags: &Flags) -> Result<Started, Fault> {
+async fn start(
+    flags: &Flags,
+) -> Result<(Listener, Rc<ClientPort>, Rc<ConnectionAcceptor<TokioRuntime>>), Fault> {
     let options =
         Options::of(flags).map_err(|why| fault("cannot use the flags", "grpc-proxy", why))?;
     options.warnings.iter().for_each(|warning| warn!("{warning}"));
@@ -121,21 +114,18 @@ async fn start(flags: &Flags) -> Result<Started, Fault> {
     let urls: Vec<String> = targets.into_iter().map(|target| target.url).collect();
     let failed =
         |why: String| fault("cannot prepare the connections to members", &urls.join(","), why);
-    let client = options.client(&urls).await.map_err(failed)?;
-    let upstream = options.upstream(&client);
-    let upstream = Upstream::new(upstream, &urls).map_err(failed)?;
-    if let Some(every) = options.sync_interval {
+    let client = options::client(flags, &urls).await.map_err(failed)?;
+    let upstream = Upstream::new(options.upstream(flags, &client), &urls).map_err(failed)?;
+    if let Some(every) = Some(flags.span("endpoints-auto-sync-interval")).filter(|it| !it.is_zero())
+    {
         spawn_local(upstream.clone().synchronize(every));
     }
-    let streams = Rc::new(Streams::new(0, STREAM_BYTES_MAX));
-    let space = Space::new(&options.namespace);
-    let mut proxy = Proxy::new(streams.clone(), upstream, space.clone());
-    proxy.confinement = options.confinement.clone();
-    (proxy.is_ordered, proxy.caches_permissions) = (options.is_ordered, options.caches_permissions);
-    if !options.advertised.is_empty() {
-        let members = Rc::new(Members::new(&options.advertised));
+    let mut proxy = Proxy::new(flags, upstream, options.confinement.clone());
+    let advertised = flags.text("advertise-client-url");
+    if !advertised.is_empty() {
+        let members = Rc::new(Members::new(advertised));
         if let Some((prefix, ttl)) = &options.resolver {
-            let by = Registration::new(client, &space, prefix, *ttl);
+            let by = Registration { client, prefix: proxy.space.key(prefix.as_bytes()), ttl: *ttl };
             spawn_local(members.clone().register(by.clone()));
             spawn_local(members.clone().observe(by));
         }
@@ -143,8 +133,8 @@ async fn start(flags: &Flags) -> Result<Started, Fault> {
     }
     let proxy = Rc::new(proxy);
     let runtime = TokioRuntime::new();
-    let credentials =
-        options.credentials().map_err(|why| fault("cannot prepare TLS", "--cert-file", why))?;
+    let credentials = options.credentials(flags.text("data-dir").as_ref());
+    let credentials = credentials.map_err(|why| fault("cannot prepare TLS", "--cert-file", why))?;
     let listener = bind(runtime, &options.address, "--listen-addr").await?;
     let demands_certificate =
         credentials.as_ref().is_some_and(|it| it.options().demands_certificate());
@@ -167,16 +157,14 @@ async fn start(flags: &Flags) -> Result<Started, Fault> {
     let reception = ConnectionAcceptor {
         runtime,
         services: Rc::new(std::cell::RefCell::new(ProxyServices(proxy.clone()))),
-        streams,
+        streams: proxy.streams.clone(),
         options: grpc,
-        handler: pages(options.profiles),
+        handler: pages(flags.switch("enable-pprof")),
         spread: Rc::new(ThisThread),
         credentials,
         ready: Readiness::at_once(),
     };
     info!(address = options.address, endpoints = urls.join(","), "started gRPC proxy");
-    if let Err(error) = tell_service_manager() {
-        warn!(%error, "the service manager could not be told that this proxy is ready");
-    }
-    Ok(Started { proxy, listener, port: Rc::new(port), reception: Rc::new(reception) })
+    announce_readiness("proxy");
+    Ok((listener, Rc::new(port), Rc::new(reception)))
 }

@@ -23,15 +23,15 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use holdfast_core::store::Fault;
+use holdfast_host::discovery::dns::draw;
 use holdfast_host::start::supervisor::Signals;
-use holdfast_host::start::{connections_max, tell_service_manager};
+use holdfast_host::start::{announce_readiness, connections_max};
 use holdfast_http_api::http::member_pages::bind;
 use holdfast_net::runtime::Runtime;
 use holdfast_net::runtime::address::{UrlParts, resolvable, split_url};
 use holdfast_net::runtime::aside::resolve;
 use holdfast_net::runtime::socket::{Listener, Socket};
 use holdfast_net::runtime::tokio_runtime::TokioRuntime;
-use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::io::copy_bidirectional_with_sizes;
 use tokio::sync::OwnedSemaphorePermit;
@@ -121,9 +121,7 @@ async fn start(flags: &Flags) -> Result<(Rc<Gateway>, Listener), Fault> {
     let addresses = gateway.members.iter().map(|member| member.address.as_str());
     let addresses: Vec<&str> = addresses.collect();
     info!(address, endpoints = addresses.join(","), "ready to proxy client requests");
-    if let Err(error) = tell_service_manager() {
-        warn!(%error, "the service manager could not be told that this gateway is ready");
-    }
+    announce_readiness("gateway");
     let retry = Some(flags.span("retry-delay")).filter(|delay| !delay.is_zero());
     tokio::task::spawn_local(gateway.clone().monitor(retry.unwrap_or(RETRY_DEFAULT)));
     Ok((gateway, listener))
@@ -225,21 +223,15 @@ impl Gateway {
         let up = || self.members.iter().filter(|member| !member.is_down.get());
         let class = up().map(|member| member.priority).min()?;
         let mut equal: Vec<&Member> = up().filter(|member| member.priority == class).collect();
-        let total: u64 = equal.iter().map(|member| u64::from(member.weight)).sum();
-        if total == 0 {
+        if equal.iter().all(|member| member.weight == 0) {
             let turn = self.turn.get();
             self.turn.set(turn.wrapping_add(1));
             return Some(equal[turn % equal.len()]);
         }
         // Members without a weight come first, so that they get a small share, too (RFC 2782).
         equal.sort_by_key(|member| member.weight);
-        let mut drawn = self.rng.borrow_mut().random_range(0..=total);
-        equal.into_iter().find(|member| {
-            let weight = u64::from(member.weight);
-            let is_reached = drawn <= weight;
-            drawn = drawn.saturating_sub(weight);
-            is_reached
-        })
+        let weights = equal.iter().map(|member| member.weight);
+        Some(equal[draw(weights, &mut self.rng.borrow_mut())])
     }
 
     async fn monitor(self: Rc<Gateway>, every: Duration) {

@@ -180,16 +180,21 @@ fn order(services: &mut [SrvRecord], rng: &mut StdRng) {
     for at in 0..services.len() {
         let class = services[at].priority;
         let equal = services[at..].iter().take_while(|service| service.priority == class);
-        let weights: Vec<u64> = equal.map(|service| u64::from(service.weight)).collect();
-        let mut drawn = rng.random_range(0..=weights.iter().sum::<u64>());
-        let chosen = weights.iter().position(|weight| {
-            let is_reached = drawn <= *weight;
-            drawn = drawn.saturating_sub(*weight);
-            is_reached
-        });
+        let chosen = draw(equal.map(|service| service.weight), rng);
         // The other hosts keep their order, in which those without a weight come first.
-        services[at..=at + chosen.unwrap_or(0)].rotate_right(1);
+        services[at..=at + chosen].rotate_right(1);
     }
+}
+
+/// The position of one of the weights, drawn in proportion to them as in RFC 2782.
+pub fn draw(weights: impl Iterator<Item = u16> + Clone, rng: &mut StdRng) -> usize {
+    let mut drawn = rng.random_range(0..=weights.clone().map(u64::from).sum::<u64>());
+    let chosen = weights.map(u64::from).position(|weight| {
+        let is_reached = drawn <= weight;
+        drawn = drawn.saturating_sub(weight);
+        is_reached
+    });
+    chosen.unwrap_or(0)
 }
 
 #[cfg(test)]

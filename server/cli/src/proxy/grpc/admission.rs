@@ -70,7 +70,7 @@ impl Proxy {
         let (mut method, mut question) = (Method::Txn, in_unused_branch(range));
         self.upstream.check(&question)?;
         let metadata = metadata(&call::Metadata { require_leader: true, ..given.clone() })?;
-        let (began, known) = (Instant::now(), self.watching.header().revision);
+        let (began, known) = (Instant::now(), self.watches.borrow().header().revision);
         loop {
             // A frozen member must not delay the watch. The timeout grows, so that a slow member
             // can still answer.
@@ -78,7 +78,7 @@ impl Proxy {
             match self.upstream.ask_within(limit, method, metadata.clone(), question.clone()).await
             {
                 Ok(answer) => {
-                    self.watching.note_linearizable(&header_of(&answer)?, known);
+                    self.watches.borrow_mut().note_linearizable(&header_of(&answer)?, known);
                     return Ok(());
                 }
                 // `--max-txn-ops=0` refuses every transaction, so a range is used to check the

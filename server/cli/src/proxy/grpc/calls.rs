@@ -16,11 +16,12 @@
 //! of the answer.
 
 use std::cell::RefCell;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 
 use bytes::Bytes;
 use holdfast_client::link::Fault;
+use holdfast_member::config::STREAM_BYTES_MAX;
 use holdfast_net::call::{self, Call, FromClient, GrpcStatus, Method, Reply, StreamId};
 use holdfast_net::grpc::{Services, Streams, Taken};
 use holdfast_net::proto::etcdserverpb as pb;
@@ -40,7 +41,9 @@ use super::renewal_call::RenewalCall;
 use super::renewals::{Lease, Renewals};
 use super::space::Space;
 use super::upstream::Upstream;
-use super::watching::Watching;
+use super::watches::{SourceId, Watches};
+use super::watching::Source;
+use crate::ctl::flags::Flags;
 
 /// The most messages of one call that can wait to be processed. A client with many leases renews
 /// all of them at once.
@@ -57,7 +60,8 @@ pub(super) struct Proxy {
     /// Answers to serializable reads, which can be reused.
     pub reads: RefCell<Reads>,
     /// The watches of clients, which share the proxy's own watches.
-    pub watching: Watching,
+    pub watches: RefCell<Watches>,
+    pub sources: RefCell<BTreeMap<SourceId, Source>>,
     /// Renewals of leases, which clients share.
     pub renewals: Rc<Renewals>,
     /// The proxies that MemberList returns; `None` if it returns the cluster's members.
@@ -110,18 +114,19 @@ impl Services for ProxyServices {
 type Ended = Result<Option<Bytes>, Status>;
 
 impl Proxy {
-    pub(super) fn new(streams: Rc<Streams>, upstream: Rc<Upstream>, space: Space) -> Proxy {
+    pub(super) fn new(flags: &Flags, upstream: Rc<Upstream>, confinement: Confinement) -> Proxy {
         Proxy {
-            streams,
+            streams: Rc::new(Streams::new(0, STREAM_BYTES_MAX)),
             upstream,
-            space,
-            confinement: Confinement::default(),
+            space: Space::new(flags.bytes("namespace")),
+            confinement,
             reads: RefCell::default(),
-            watching: Watching::default(),
+            watches: RefCell::default(),
+            sources: RefCell::default(),
             renewals: Rc::default(),
             members: None,
-            is_ordered: false,
-            caches_permissions: false,
+            is_ordered: flags.switch("experimental-serializable-ordering"),
+            caches_permissions: flags.switch("cache-permissions"),
             calls: RefCell::default(),
         }
     }
@@ -216,7 +221,7 @@ impl Proxy {
                 self.list_leases(&call.metadata).await
             }
             (Method::MemberList, Some(members)) => {
-                Ok(members.list(self.watching.header()).encode_to_vec().into())
+                Ok(members.list(self.watches.borrow().header()).encode_to_vec().into())
             }
             _ => self.pass(call, call.message.clone()).await,
         }
@@ -241,7 +246,7 @@ impl Proxy {
         {
             return Ok(answer);
         }
-        let (sent, seen) = (Instant::now(), self.watching.header().revision);
+        let (sent, seen) = (Instant::now(), self.watches.borrow().header().revision);
         let mut answer = self.pass(call, call.message.clone()).await?;
         let mut header = header_of(&answer)?;
         if self.is_ordered && ask.serializable && header.revision < seen {
@@ -252,8 +257,8 @@ impl Proxy {
             header = header_of(&answer)?;
         }
         match ask.serializable {
-            true => self.watching.note(&header),
-            false => self.watching.note_linearizable(&header, seen),
+            true => self.watches.borrow_mut().note(&header),
+            false => self.watches.borrow_mut().note_linearizable(&header, seen),
         }
         if let Some(question) = question {
             let (span, read) =
@@ -294,7 +299,7 @@ impl Proxy {
         let answered = self.pass(call, call.message.clone()).await;
         // A failed write may still have changed the data.
         let header = answered.as_ref().map_or(Ok(pb::ResponseHeader::default()), header_of)?;
-        self.watching.note(&header);
+        self.watches.borrow_mut().note(&header);
         self.reads.borrow_mut().wrote(header.revision, &spans);
         answered
     }
@@ -364,7 +369,7 @@ impl Proxy {
     ) -> Result<pb::LeaseKeepAliveResponse, Status> {
         if self.hides_lease(&given, id).await? {
             // An error would end the client's call, and with it the renewals of its own leases.
-            let header = Some(self.watching.header());
+            let header = Some(self.watches.borrow().header());
             return Ok(pb::LeaseKeepAliveResponse { header, id, ttl: 0 });
         }
         if let Some(lasting) = lasting

@@ -27,7 +27,6 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use super::space::Space;
 use crate::ctl::client::Client;
 
 /// The pause between two attempts, as in etcd.
@@ -48,13 +47,6 @@ pub(super) struct Registration {
     pub prefix: Vec<u8>,
     /// `--resolver-ttl`, in seconds.
     pub ttl: i64,
-}
-
-impl Registration {
-    /// Creates a registration. `prefix` is given without the namespace, as the proxy's clients see it.
-    pub(super) fn new(client: Client, space: &Space, prefix: &str, ttl: i64) -> Registration {
-        Registration { client, prefix: space.key(prefix.as_bytes()), ttl }
-    }
 }
 
 impl Members {

@@ -119,37 +119,23 @@ const IDLE: [(&str, &str); 2] = [
     ("experimental-enable-grpc-logging", "--debug shows what there is"),
 ];
 
+/// The values that need a check or an adjustment. All others are read from the flags.
 pub(super) struct Options {
     /// `--listen-addr`
     pub address: String,
     /// `--metrics-addr`
     pub metrics: Option<MemberUrl>,
-    /// `--advertise-client-url`; may be empty.
-    pub advertised: String,
     /// `--resolver-prefix` and `--resolver-ttl`
     pub resolver: Option<(String, i64)>,
-    pub namespace: Vec<u8>,
     /// `--namespace-allow`
     pub confinement: Confinement,
-    /// `--cache-permissions`
-    pub caches_permissions: bool,
-    /// `--endpoints-auto-sync-interval`
-    pub sync_interval: Option<Duration>,
-    /// `--experimental-serializable-ordering`
-    pub is_ordered: bool,
     /// The limits and intervals of clients' connections.
     pub connections: Http2Options,
-    /// `--enable-pprof`
-    pub profiles: bool,
     pub warnings: Vec<String>,
     /// The TLS options for connections with clients; `None` without TLS.
     tls: Option<TlsOptions>,
-    data_dir: PathBuf,
     keepalive: Option<(Duration, Duration)>,
-    keepalive_idle: bool,
     sizes: (usize, usize),
-    /// The flags of a client that connects to the members as the proxy does.
-    client: Vec<Vec<u8>>,
 }
 
 impl Options {
@@ -163,7 +149,6 @@ impl Options {
             warnings.push(format!("--{flag} is accepted and has no effect: {instead}"));
         }
         let (prefix, ttl) = (flags.text("resolver-prefix"), flags.number("resolver-ttl"));
-        let advertised = flags.text("advertise-client-url").to_owned();
         let resolver = match (prefix, ttl) {
             ("", ..=0) => None,
             ("", _) => {
@@ -174,7 +159,7 @@ impl Options {
             (_, ..=0) => {
                 return Err(format!("invalid resolver-ttl {ttl}: --resolver-prefix needs seconds"));
             }
-            _ if advertised.is_empty() => {
+            _ if flags.text("advertise-client-url").is_empty() => {
                 return Err(
                     "invalid advertise-client-url \"\": --resolver-prefix needs one".to_owned()
                 );
@@ -185,7 +170,6 @@ impl Options {
         let metrics = Some(flags.text("metrics-addr")).filter(|url| !url.is_empty());
         let metrics = metrics.map(MemberUrl::parse).transpose();
         let metrics = metrics.map_err(|why| format!("--metrics-addr: {why}"))?;
-        let span = |name: &str| Some(flags.span(name)).filter(|span| !span.is_zero());
         let tls = tls(flags, &mut warnings)?;
         if tls.is_none() && metrics.as_ref().is_some_and(MemberUrl::is_secure) {
             return Err("--metrics-addr has https: give --cert-file and --key-file, too".to_owned());
@@ -193,44 +177,26 @@ impl Options {
         Ok(Options {
             address: resolvable(flags.text("listen-addr"), "0.0.0.0"),
             metrics,
-            advertised,
             resolver,
-            namespace: flags.bytes("namespace").to_vec(),
             confinement: Confinement::new(flags.bytes("namespace"), flags.list("namespace-allow"))?,
-            caches_permissions: flags.switch("cache-permissions"),
-            sync_interval: span("endpoints-auto-sync-interval"),
-            is_ordered: flags.switch("experimental-serializable-ordering"),
             connections: connections(flags)?,
-            profiles: flags.switch("enable-pprof"),
             warnings,
             tls,
-            data_dir: flags.text("data-dir").into(),
             keepalive: pings((
                 flags.span("dial-keepalive-time"),
                 flags.span("dial-keepalive-timeout"),
             )),
-            keepalive_idle: flags.switch("permit-without-stream"),
             sizes: (send_max(flags), bytes(flags.number("max-recv-bytes"), RECEIVE_MAX)),
-            client: client_flags(flags),
         })
-    }
-
-    /// A client for the proxy's own calls to the members.
-    ///
-    /// # Errors
-    /// A file for TLS cannot be used.
-    pub(super) async fn client(&self, urls: &[String]) -> Result<Client, String> {
-        let endpoints = format!("--endpoints={}", urls.join(",")).into_bytes();
-        from_flags::client(self.client.iter().cloned().chain([endpoints]).collect()).await
     }
 
     /// The options for the connections to members that carry clients' calls. They use the
     /// certificates of `client`.
-    pub(crate) fn upstream(&self, client: &Client) -> upstream::Options {
+    pub(crate) fn upstream(&self, flags: &Flags, client: &Client) -> upstream::Options {
         upstream::Options {
             secure: client.settings.secure.clone(),
             keepalive: self.keepalive,
-            keepalive_idle: self.keepalive_idle,
+            keepalive_idle: flags.switch("permit-without-stream"),
             send_max: self.sizes.0,
             receive_max: self.sizes.1,
         }
@@ -240,25 +206,29 @@ impl Options {
     ///
     /// # Errors
     /// A file cannot be used.
-    pub(super) fn credentials(&self) -> Result<Option<Arc<Credentials>>, String> {
+    pub(super) fn credentials(&self, data_dir: &Path) -> Result<Option<Arc<Credentials>>, String> {
         let Some(tls) = &self.tls else { return Ok(None) };
         let host = self.address.rsplit_once(':').map_or("", |(host, _)| host);
         let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
-        let credentials = Credentials::open(tls.clone(), &self.data_dir, &[host])?;
+        let credentials = Credentials::open(tls.clone(), data_dir, &[host])?;
         credentials.watch().map_err(|error| error.to_string())?;
         Ok(Some(credentials))
     }
 }
 
-/// The TLS flags for members, in the form of `holdfast ctl`.
-fn client_flags(flags: &Flags) -> Vec<Vec<u8>> {
+/// A client for the proxy's own calls to the members.
+///
+/// # Errors
+/// A file for TLS cannot be used.
+pub(super) async fn client(flags: &Flags, urls: &[String]) -> Result<Client, String> {
     let files = ["cert", "key", "cacert"];
     let files = files.map(|name| [format!("--{name}=").as_bytes(), flags.bytes(name)].concat());
     let skips = flags.switch("insecure-skip-tls-verify");
     // `--insecure-skip-tls-verify` alone switches TLS on, as in etcd.
     let switches =
         [format!("--insecure-skip-tls-verify={skips}"), format!("--insecure-transport={}", !skips)];
-    files.into_iter().chain(switches.map(String::into_bytes)).collect()
+    let others = switches.into_iter().chain([format!("--endpoints={}", urls.join(","))]);
+    from_flags::client(files.into_iter().chain(others.map(String::into_bytes)).collect()).await
 }
 
 /// Refuses a certificate with a common name. Members would take it as a user name, and treat every

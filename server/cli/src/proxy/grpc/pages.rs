@@ -171,7 +171,7 @@ fn body_of(answer: &str) -> Result<String, String> {
 }
 
 fn metrics(proxy: &Proxy) -> String {
-    let (watches, sources) = proxy.watching.counts();
+    let (watches, sources) = proxy.watches.borrow().counts();
     let reads = proxy.reads.borrow();
     let mut page = String::new();
     for (name, kind, help, value) in [
@@ -188,7 +188,7 @@ fn metrics(proxy: &Proxy) -> String {
             "events_coalescing_total",
             "counter",
             "Answers with events that members did not have to give, because watches are shared.",
-            proxy.watching.saved(),
+            proxy.watches.borrow().saved(),
         ),
         ("connections", "gauge", "Connections of clients.", proxy.streams.connections() as u64),
         ("calls", "gauge", "Calls of clients under way.", proxy.streams.open() as u64),

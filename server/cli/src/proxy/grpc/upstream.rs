@@ -20,7 +20,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_client::client::Next;
+use holdfast_client::client::{Next, check_size};
 use holdfast_client::link::Link;
 use holdfast_client::method;
 use holdfast_client::secure::{Route, Secure};
@@ -28,7 +28,7 @@ use holdfast_net::call::Method;
 use holdfast_net::proto::etcdserverpb as pb;
 use prost::Message;
 use tokio::sync::watch;
-use tokio::task::AbortHandle;
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 use tonic::metadata::MetadataMap;
@@ -73,15 +73,8 @@ struct Line {
     link: RefCell<Option<Link>>,
     /// Whether the member has missed a time limit, and has not answered since (law 3).
     is_silent: Cell<bool>,
-    task: Cell<Option<AbortHandle>>,
-}
-
-impl Drop for Line {
-    fn drop(&mut self) {
-        if let Some(task) = self.task.take() {
-            task.abort();
-        }
-    }
+    /// The task that keeps the connection. It ends with the line.
+    task: RefCell<JoinSet<()>>,
 }
 
 pub(super) struct Upstream {
@@ -142,7 +135,7 @@ impl Upstream {
             receive_max: self.options.receive_max,
             opened: self.opened.clone(),
         };
-        line.task.set(Some(tokio::task::spawn_local(keeper.run()).abort_handle()));
+        line.task.borrow_mut().spawn_local(keeper.run());
         Ok(line)
     }
 
@@ -236,13 +229,7 @@ impl Upstream {
 
     /// Refuses a request that is too large, with the message of etcd's client.
     pub(super) fn check(&self, message: &Bytes) -> Result<(), Status> {
-        let (bytes, max) = (message.len(), self.options.send_max);
-        match bytes > max {
-            false => Ok(()),
-            true => Err(Status::resource_exhausted(format!(
-                "trying to send message larger than max ({bytes} vs. {max})"
-            ))),
-        }
+        check_size(message.len(), self.options.send_max)
     }
 
     /// Updates the endpoints regularly from the cluster's list of members.

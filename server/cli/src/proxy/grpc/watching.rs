@@ -1,5 +1,5 @@
-//! Connects [`Watches`] with the calls of clients on one side, and with calls to members on the
-//! other.
+//! Connects [`super::watches`] with the calls of clients on one side, and with calls to members on
+//! the other.
 //!
 //! Laws:
 //!  1. If the connection of a source (the proxy's watch at a member) breaks, the source continues
@@ -13,8 +13,6 @@
 //! Worked example: a member with 40 sources is killed. Each source continues at another member, and
 //! no client notices.
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
@@ -34,7 +32,7 @@ use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
 use super::calls::{CallInput, Proxy, broken, header_of, metadata, read};
-use super::watches::{SourceId, Step, Watches};
+use super::watches::{SourceId, Step};
 
 /// How long members may be without a leader, or out of reach, before the calls that require a
 /// leader end.
@@ -54,50 +52,11 @@ const ASKS_MAX: usize = 16;
 const LOGGED_OUT: &str =
     "this call has no token that the members accept: log in again, and continue the watches";
 
-/// The watches of clients, and the proxy's running watches at members.
-#[derive(Default)]
-pub(super) struct Watching {
-    watches: RefCell<Watches>,
-    sources: RefCell<BTreeMap<SourceId, Source>>,
-}
-
-struct Source {
+/// A running watch of the proxy at a member.
+pub(super) struct Source {
     task: AbortHandle,
     /// Sends further requests to the member. The call ends when this is dropped.
     asks: Option<mpsc::Sender<Bytes>>,
-}
-
-impl Watching {
-    pub(super) fn header(&self) -> pb::ResponseHeader {
-        self.watches.borrow().header()
-    }
-
-    pub(super) fn note(&self, header: &pb::ResponseHeader) {
-        self.watches.borrow_mut().note(header);
-    }
-
-    pub(crate) fn note_linearizable(&self, header: &pb::ResponseHeader, known: i64) {
-        self.watches.borrow_mut().note_linearizable(header, known);
-    }
-
-    /// The number of clients' watches, and the number of the proxy's watches at members.
-    pub(super) fn counts(&self) -> (usize, usize) {
-        self.watches.borrow().counts()
-    }
-
-    /// The number of answers with events that members did not have to send.
-    pub(super) fn saved(&self) -> u64 {
-        self.watches.borrow().saved()
-    }
-
-    fn ask(&self, source: SourceId, request: RequestUnion) {
-        let request = pb::WatchRequest { request_union: Some(request) }.encode_to_vec();
-        let sources = self.sources.borrow();
-        if let Some(asks) = sources.get(&source).and_then(|source| source.asks.as_ref()) {
-            // A lost request does no harm: it is repeated soon, or the connection is made again.
-            drop(asks.try_send(request.into()));
-        }
-    }
 }
 
 /// Removes a client's watches when its call ends for any reason.
@@ -105,12 +64,21 @@ struct Leaves(Rc<Proxy>, StreamId);
 
 impl Drop for Leaves {
     fn drop(&mut self) {
-        self.0.watching.watches.borrow_mut().leave(self.1);
+        self.0.watches.borrow_mut().leave(self.1);
         self.0.carry_out_steps();
     }
 }
 
 impl Proxy {
+    fn ask_source(&self, source: SourceId, request: RequestUnion) {
+        let request = pb::WatchRequest { request_union: Some(request) }.encode_to_vec();
+        let sources = self.sources.borrow();
+        if let Some(asks) = sources.get(&source).and_then(|source| source.asks.as_ref()) {
+            // A lost request does no harm: it is repeated soon, or the connection is made again.
+            drop(asks.try_send(request.into()));
+        }
+    }
+
     pub(super) async fn watch(
         self: &Rc<Proxy>,
         call: &Call,
@@ -119,16 +87,16 @@ impl Proxy {
         let stream = call.stream;
         let _leaves = Leaves(self.clone(), stream);
         loop {
-            let awaits_progress = self.watching.watches.borrow().awaits_progress(stream);
+            let awaits_progress = self.watches.borrow().awaits_progress(stream);
             tokio::select! {
                 biased;
-                () = line.room.notified() => self.watching.watches.borrow_mut().drain(stream),
+                () = line.room.notified() => self.watches.borrow_mut().drain(stream),
                 message = line.messages.recv() => {
                     let Some(message) = message else { return Ok(()) };
                     self.take_request(call, read(&message)?).await?;
                 }
                 () = sleep(ASK_EVERY), if awaits_progress => {
-                    self.watching.watches.borrow_mut().ask_again(stream);
+                    self.watches.borrow_mut().ask_again(stream);
                 }
             }
             self.carry_out_steps();
@@ -138,7 +106,7 @@ impl Proxy {
     /// Handles one request of a watch call. Requests are handled in sequence, because clients match
     /// the answers by their order.
     async fn take_request(&self, call: &Call, request: pb::WatchRequest) -> Result<(), Status> {
-        let (stream, watches) = (call.stream, &self.watching.watches);
+        let (stream, watches) = (call.stream, &self.watches);
         match request.request_union {
             Some(RequestUnion::CreateRequest(ask)) => {
                 let needed_no_login =
@@ -170,27 +138,27 @@ impl Proxy {
             self.upstream.ask_within(ASK_EVERY, Method::Txn, Default::default(), Bytes::new());
         // Without an answer, the client gets an older revision, which is still correct.
         if let Ok(header) = asked.await.and_then(|answer| header_of(&answer)) {
-            self.watching.note(&header);
+            self.watches.borrow_mut().note(&header);
         }
     }
 
     fn carry_out_steps(self: &Rc<Proxy>) {
         loop {
-            let step = self.watching.watches.borrow_mut().step();
+            let step = self.watches.borrow_mut().step();
             match step {
                 None => return,
                 Some(Step::Tell(stream, message)) => {
                     let reply = Reply::Message { stream, message, last: false };
                     if self.streams.reply(reply) == Taken::Full {
-                        self.watching.watches.borrow_mut().fill(stream);
+                        self.watches.borrow_mut().fill(stream);
                     }
                 }
                 Some(Step::Open(id)) => {
                     let task = spawn_local(self.clone().follow(id)).abort_handle();
-                    self.watching.sources.borrow_mut().insert(id, Source { task, asks: None });
+                    self.sources.borrow_mut().insert(id, Source { task, asks: None });
                 }
                 Some(Step::Close(id)) => {
-                    let source = self.watching.sources.borrow_mut().remove(&id);
+                    let source = self.sources.borrow_mut().remove(&id);
                     if let Some(source) = source {
                         source.task.abort();
                     }
@@ -200,7 +168,7 @@ impl Proxy {
                 }
                 Some(Step::AskProgress(id)) => {
                     let request = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
-                    self.watching.ask(id, request);
+                    self.ask_source(id, request);
                 }
             }
         }
@@ -212,14 +180,14 @@ impl Proxy {
         loop {
             let Err(status) = self.hear(id, &mut lost).await;
             if is_final(&status) {
-                let streams = self.watching.watches.borrow_mut().lose(id);
+                let streams = self.watches.borrow_mut().lose(id);
                 streams.into_iter().for_each(|stream| self.end(stream, Err(status.clone())));
                 return self.carry_out_steps();
             }
             // The time counts from the break, not from the last answer: a member may have had
             // nothing to send for hours before its connection broke.
             if lost.get_or_insert_with(Instant::now).elapsed() > ELECTION_MAX {
-                let streams = self.watching.watches.borrow().streams(id);
+                let streams = self.watches.borrow().streams(id);
                 for stream in self.that_require_leader(streams) {
                     self.end(stream, Err(Status::unavailable(NO_LEADER)));
                 }
@@ -234,27 +202,27 @@ impl Proxy {
         id: SourceId,
         lost: &mut Option<Instant>,
     ) -> Result<Infallible, Status> {
-        let request = self.watching.watches.borrow_mut().restart(id);
+        let request = self.watches.borrow_mut().restart(id);
         let (token, mut request) = request.ok_or_else(|| Status::cancelled("it is closed"))?;
         self.space.watch(&mut request);
         let (asks, queue) = mpsc::channel(ASKS_MAX);
-        if let Some(source) = self.watching.sources.borrow_mut().get_mut(&id) {
+        if let Some(source) = self.sources.borrow_mut().get_mut(&id) {
             source.asks = Some(asks);
         }
-        self.watching.ask(id, RequestUnion::CreateRequest(request));
+        self.ask_source(id, RequestUnion::CreateRequest(request));
         let given = call::Metadata { require_leader: true, token, ..Default::default() };
         let metadata = metadata(&given)?;
         let link = self.upstream.link().await?;
         let answers = link.converse(Method::Watch.path(), metadata, Queue(queue)).await;
         let mut answers = answers.map_err(|fault| fault.status)?;
         loop {
-            let is_second = self.watching.watches.borrow().is_second(id);
+            let is_second = self.watches.borrow().is_second(id);
             let answer = tokio::select! {
                 biased;
                 answer = answers.message() => answer.map_err(|status| Fault::of(status).status)?,
                 () = sleep(ASK_EVERY), if is_second => {
                     let request = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
-                    self.watching.ask(id, request);
+                    self.ask_source(id, request);
                     continue;
                 }
             };
@@ -263,7 +231,7 @@ impl Proxy {
             let mut answer = pb::WatchResponse::decode(answer).map_err(broken)?;
             *lost = None;
             self.space.events(&mut answer.events);
-            self.watching.watches.borrow_mut().hear(id, answer);
+            self.watches.borrow_mut().hear(id, answer);
             self.carry_out_steps();
         }
     }
