@@ -57,30 +57,22 @@ impl Rig {
     }
 
     fn with_limits(keys: usize, limits: Limits) -> Rig {
-        let mut rig = Rig::among(&[MEMBER], limits, HashChecks::default());
-        for number in 0..keys {
-            rig.apply(put(number));
-        }
-        rig.publish();
+        let mut rig = Rig::among(&[MEMBER], aids::config(limits));
+        rig.put_all(0..keys);
         rig
     }
 
     /// The edge of the first of these voters.
-    fn among(voters: &[MemberId], limits: Limits, hash_checks: HashChecks) -> Rig {
-        Rig::on(Arc::new(MemoryDisk::new()), voters, limits, hash_checks)
+    fn among(voters: &[MemberId], config: EdgeConfig) -> Rig {
+        Rig::on(Arc::new(MemoryDisk::new()), voters, config)
     }
 
-    fn on(
-        disk: Arc<dyn Disk>,
-        voters: &[MemberId],
-        limits: Limits,
-        hash_checks: HashChecks,
-    ) -> Rig {
+    fn on(disk: Arc<dyn Disk>, voters: &[MemberId], config: EdgeConfig) -> Rig {
         let sizes = Sizes { warming_misses: 10, ..Sizes::default() };
         let options = EngineOptions { sizes, ..EngineOptions::default() };
         let cache = options.cache.clone();
         let mut engine = aids::engine(disk, voters, options);
-        let config = EdgeConfig { member: voters[0], hash_checks, ..aids::config(limits) };
+        let config = EdgeConfig { member: voters[0], ..config };
         let (events, inbox, now) = (Vec::new(), Vec::new(), Instant(1_000_000_000));
         let machine = Machine::load(&config.limits, &engine);
         let readers =
@@ -104,6 +96,19 @@ impl Rig {
         self.events.extend(applied.events);
         let body = applied.result.expect("the tests' commands are not refused");
         Response { revision: applied.revision, term: Term(1), body }
+    }
+
+    /// Puts the keys with these numbers, and publishes them.
+    fn put_all(&mut self, numbers: std::ops::Range<usize>) {
+        numbers.for_each(|number| drop(self.apply(put(number))));
+        self.publish();
+    }
+
+    /// Applies a command, and publishes the state.
+    fn commit(&mut self, op: Op) -> Response {
+        let response = self.apply(op);
+        self.publish();
+        response
     }
 
     fn publish(&mut self) {
@@ -131,18 +136,14 @@ impl Rig {
     }
 
     fn asked(&mut self) -> RequestId {
-        match self.inbox.pop() {
-            Some(DriverInput::Core(Input::Request(request))) => request.id,
-            other => panic!("no request but {other:?}"),
-        }
+        aids::request(self.inbox.pop().expect("something is asked")).id
     }
 
     /// Asks for a write, applies it, publishes the state, and replies.
     fn write(&mut self, call: u64, query: Query, op: Op) {
         self.ask(call, query);
         let id = self.asked();
-        let response = self.apply(op);
-        self.publish();
+        let response = self.commit(op);
         self.edge.replied(id, Ok(response));
     }
 
@@ -245,10 +246,7 @@ fn many_lists_go_on_side_by_side_and_a_get_does_not_wait_for_them() {
     for call in 0..50 {
         rig.ask(call, list());
     }
-    let mut found = BTreeMap::new();
-    for turn in 1..=20 {
-        found.extend(rig.answers().into_iter().map(|(call, _)| (call, turn)));
-    }
+    let found: Vec<_> = (0..20).flat_map(|_| rig.answers()).map(|(call, _)| call).collect();
     assert!(found.is_empty(), "a list is 600 looks, 20 pieces of it only 320: {found:?}");
     rig.ask(99, get(7));
     assert_eq!(rig.answers()[0].0, 99, "a get is answered in its own turn");
@@ -269,8 +267,7 @@ fn reads_that_wait_begin_in_order_and_on_the_newest_snapshot() {
     }
     assert!(rig.edge.deadline() <= rig.now, "a hundred gets are more than a turn's share");
     let before = rig.edge.snapshot().mark().revision;
-    rig.apply(put(0));
-    rig.publish();
+    rig.commit(put(0));
     let mut calls = Vec::new();
     while calls.len() < 100 {
         for (call, answer) in rig.answers() {
@@ -356,8 +353,7 @@ fn leases_and_their_keys_are_listed_in_pieces() {
 #[test]
 fn a_leader_lists_leases_in_the_order_that_its_clock_gives() {
     let mut rig = Rig::new(0, 16);
-    (1..=40).for_each(|id| drop(rig.apply(Op::LeaseGrant { id: LeaseId(id), ttl: 60 })));
-    rig.publish();
+    (1..=40).for_each(|id| drop(rig.commit(Op::LeaseGrant { id: LeaseId(id), ttl: 60 })));
     rig.edge.turned(Status { role: Role::Leader, ..Status::default() }, &[]);
     let by_clock: Arc<[LeaseId]> = (1..=40).map(|id| LeaseId(id * 17 % 41)).collect();
     let by_id: Arc<[LeaseId]> = (1..=40).map(LeaseId).collect();
@@ -411,8 +407,7 @@ fn resuming_watchers_share_a_turn_and_none_starves() {
 fn the_keys_of_a_lease_are_read_only_after_catching_up_with_the_leader() {
     let mut rig = Rig::new(0, 2048);
     let id = LeaseId(7);
-    rig.apply(Op::LeaseGrant { id, ttl: 60 });
-    rig.publish();
+    rig.commit(Op::LeaseGrant { id, ttl: 60 });
     // The leader has attached a key that this follower has not applied yet.
     let body = Body::LeaseTimeToLive { ttl: 50, granted: 60, applied: Index(3) };
     for call in [1, 2] {
@@ -421,15 +416,13 @@ fn the_keys_of_a_lease_are_read_only_after_catching_up_with_the_leader() {
         assert!(rig.answers().is_empty(), "its snapshot has less than the leader's answer");
         rig.now = rig.now + Duration::from_secs(1);
     }
-    rig.apply(put(1));
-    rig.publish();
+    rig.commit(put(1));
     assert!(rig.answers().is_empty(), "one entry is missing yet");
     // The first call times out.
     rig.now = rig.now + Limits::default().request_timeout - Duration::from_secs(2);
     let late = rig.taken();
     assert_eq!(late, [(StreamId(1), Err(Rejection::Timeout))]);
-    rig.apply(Op::Put(Put { lease: id, ..plain_put(2) }));
-    rig.publish();
+    rig.commit(Op::Put(Put { lease: id, ..plain_put(2) }));
     let answers = rig.answers();
     let (call, Answer { header, body }) = &answers[0];
     assert_eq!((*call, header.revision), (2, rig.engine.mark().revision));
@@ -441,12 +434,10 @@ fn the_keys_of_a_lease_are_read_only_after_catching_up_with_the_leader() {
 fn a_lease_that_is_gone_by_the_time_its_keys_are_read_has_no_time_left() {
     let mut rig = Rig::new(0, 2048);
     let id = LeaseId(7);
-    rig.apply(Op::LeaseGrant { id, ttl: 60 });
-    rig.publish();
+    rig.commit(Op::LeaseGrant { id, ttl: 60 });
     rig.ask(1, Query::LeaseTimeToLive { id, keys: true });
     let request = rig.asked();
-    rig.apply(Op::LeaseRevoke { id });
-    rig.publish();
+    rig.commit(Op::LeaseRevoke { id });
     let body = Body::LeaseTimeToLive { ttl: 50, granted: 60, applied: Index(1) };
     rig.edge.replied(request, Ok(aids::response(body)));
     let keys = Pairs::default();
@@ -483,14 +474,18 @@ fn a_request_that_the_driver_never_answers_times_out() {
     assert!(rig.answers().is_empty(), "one answer is enough");
 }
 
+const HEIR: MemberId = MemberId(2);
+
+fn led_by(leader: MemberId, role: Role) -> Status {
+    Status { leader: Some(leader), role, ..Status::default() }
+}
+
 #[test]
 fn move_leader_times_out_if_the_target_never_becomes_leader() {
-    let heir = MemberId(2);
-    let mut rig = Rig::among(&[MEMBER, heir], Limits::default(), HashChecks::default());
-    let led_by = |leader, role| Status { leader: Some(leader), role, ..Status::default() };
+    let mut rig = Rig::among(&[MEMBER, HEIR], aids::config(Limits::default()));
     rig.edge.turned(led_by(MEMBER, Role::Leader), &[]);
     let hand_over = |rig: &mut Rig, call| {
-        rig.ask(call, Query::MoveLeader { to: heir });
+        rig.ask(call, Query::MoveLeader { to: HEIR });
         rig.reply(Body::ReadIndex);
     };
     // The other member is installing a snapshot. The node has done its part, and still leads.
@@ -500,7 +495,7 @@ fn move_leader_times_out_if_the_target_never_becomes_leader() {
     rig.now = rig.now + Duration::from_nanos(1);
     assert_eq!(rig.taken(), [(StreamId(1), Err(Rejection::TimeoutLeaderTransfer))]);
     hand_over(&mut rig, 2);
-    rig.edge.turned(led_by(heir, Role::Follower), &[]);
+    rig.edge.turned(led_by(HEIR, Role::Follower), &[]);
     assert_eq!(rig.answers()[0].1.body, AnswerBody::MoveLeader);
 }
 
@@ -563,9 +558,6 @@ fn a_cancelled_call_is_not_answered_and_leaves_no_state_behind() {
     rig.edge.replied(write, Err(Rejection::Timeout));
     rig.edge.replied(index, Ok(aids::response(Body::ReadIndex)));
     let answered = rig.turn_until_idle();
-    assert_eq!(
-        answered.into_keys().collect::<Vec<_>>(),
-        (5..60).filter(|c| *c != 58).collect::<Vec<_>>()
-    );
+    assert_eq!(Vec::from_iter(answered.into_keys()), Vec::from_iter((5..60).filter(|c| *c != 58)));
     assert!(rig.edge.calls.cancelled().is_empty(), "{:?}", rig.edge.calls.cancelled());
 }

@@ -98,11 +98,30 @@ fn members(ids: &[u64]) -> Membership {
     Membership { members: members.collect(), ..Membership::default() }
 }
 
+/// Member 1 alone, after the removal of member 2.
+fn two_removed() -> Membership {
+    Membership { removed: [TWO].into(), ..members(&[1]) }
+}
+
 /// Members 1 and 2, with this URL for member 2.
 fn two_at(url: &str) -> Membership {
     let mut known = members(&[1, 2]);
     known.members.get_mut(&TWO).expect("it was made so").peer_urls = vec![url.to_owned()];
     known
+}
+
+/// Member 1, which knows these members, and its warnings.
+fn one_knowing(pipes: &Pipes, known: Membership) -> (Rc<Peers>, Rc<Complaints>) {
+    let complaints = Rc::default();
+    let one = peers(1, &complaints);
+    one.update(pipes, known);
+    (one, complaints)
+}
+
+/// As [`one_knowing`], with the far end of the pipe that its first dial gets.
+fn one_dialling(pipes: &Pipes, known: Membership) -> (Rc<Peers>, DuplexStream) {
+    let far = lay_pipe(pipes);
+    (one_knowing(pipes, known).0, far)
 }
 
 /// The link with which member 2 answers a dial.
@@ -211,10 +230,8 @@ fn two_idle_members_stay_connected() {
 #[test]
 fn a_peer_that_falls_silent_after_the_handshake_is_given_up() {
     on_pipes(async |pipes| {
-        let complaints = Rc::default();
-        let one = peers(1, &complaints);
         let mut far = lay_pipe(&pipes);
-        one.update(&pipes, members(&[1, 2]));
+        let (one, complaints) = one_knowing(&pipes, members(&[1, 2]));
         greet(&mut far).await;
         pipes.sleep(Duration::from_secs(4)).await;
         assert_eq!(seen(&one), ["connected"]);
@@ -227,10 +244,8 @@ fn a_peer_that_falls_silent_after_the_handshake_is_given_up() {
 #[test]
 fn an_outage_does_not_count_as_a_round_trip() {
     on_pipes(async |pipes| {
-        let complaints = Rc::default();
-        let (one, two) = (peers(1, &complaints), peers(2, &complaints));
-        let mut silent = lay_pipe(&pipes);
-        one.update(&pipes, members(&[1, 2]));
+        let (one, mut silent) = one_dialling(&pipes, members(&[1, 2]));
+        let two = peers(2, &Rc::default());
         greet(&mut silent).await;
         pipes.sleep(Duration::from_secs(60)).await;
         serve(&pipes, &two, lay_pipe(&pipes));
@@ -245,9 +260,8 @@ fn an_outage_does_not_count_as_a_round_trip() {
 #[test]
 fn a_listener_that_never_greets_is_given_up_and_dialled_again() {
     on_pipes(async |pipes| {
-        let one = peers(1, &Rc::default());
         let (_silent, _next) = (lay_pipe(&pipes), lay_pipe(&pipes));
-        one.update(&pipes, members(&[1, 2]));
+        let _one = one_knowing(&pipes, members(&[1, 2]));
         pipes.sleep(Duration::from_secs(4)).await;
         assert_eq!(pipes.ready.borrow().len(), 1);
         pipes.sleep(Duration::from_secs(4)).await;
@@ -258,9 +272,7 @@ fn a_listener_that_never_greets_is_given_up_and_dialled_again() {
 #[test]
 fn a_full_pipe_without_a_reader_is_given_up() {
     on_pipes(async |pipes| {
-        let one = peers(1, &Rc::default());
-        let mut far = lay_pipe(&pipes);
-        one.update(&pipes, members(&[1, 2]));
+        let (one, mut far) = one_dialling(&pipes, members(&[1, 2]));
         greet(&mut far).await;
         pipes.sleep(Duration::from_millis(10)).await;
         one.send(TWO, chunk(1 << 20));
@@ -274,17 +286,13 @@ fn a_full_pipe_without_a_reader_is_given_up() {
 #[test]
 fn unidentified_connections_time_out_and_are_limited_in_number() {
     on_pipes(async |pipes| {
-        let complaints: Rc<Complaints> = Rc::default();
-        let one = peers(1, &complaints);
-        one.update(&pipes, members(&[1, 2]));
+        let (one, complaints) = one_knowing(&pipes, members(&[1, 2]));
         let mut held = Vec::new();
         for number in 0..STRANGERS_MAX + 1 {
-            let (near, far) = tokio::io::duplex(64);
+            let (mut near, far) = tokio::io::duplex(64);
             serve(&pipes, &one, far);
-            held.push(near);
             if number % 2 == 0 {
                 // An incomplete greeting that trickles in byte by byte does not keep the connection open.
-                let mut near = held.pop().expect("it was pushed just now");
                 let own = pipes.clone();
                 tokio::task::spawn_local(async move {
                     for byte in [0xF5, b'H', b'F', b'P', 1, 1] {
@@ -292,6 +300,8 @@ fn unidentified_connections_time_out_and_are_limited_in_number() {
                         own.sleep(Duration::from_secs(2)).await;
                     }
                 });
+            } else {
+                held.push(near);
             }
         }
         pipes.sleep(Duration::from_secs(1)).await;
@@ -321,11 +331,10 @@ async fn speak_as(pipes: &Pipes, one: &Rc<Peers>, as_whom: LocalPeer) -> Option<
 #[test]
 fn removed_peers_and_peers_that_lost_data_are_refused_and_unlisted_ones_accepted() {
     on_pipes(async |pipes| {
-        let one = peers(1, &Rc::default());
         let mut known = members(&[1, 2]);
         known.removed.insert(MemberId(3));
         known.births.insert(MemberId(2), 2);
-        one.update(&pipes, known.clone());
+        let (one, _) = one_knowing(&pipes, known.clone());
         assert_eq!(speak_as(&pipes, &one, local(3)).await, Some(Refusal::Removed));
         let mut reborn = local(2);
         reborn.hello.birth = 77;
@@ -351,13 +360,10 @@ fn removed_peers_and_peers_that_lost_data_are_refused_and_unlisted_ones_accepted
 #[test]
 fn a_removed_peer_that_only_pings_is_told_that_it_was_removed() {
     on_pipes(async |pipes| {
-        let one = peers(1, &Rc::default());
-        one.update(&pipes, members(&[1, 2]));
+        let (one, _) = one_knowing(&pipes, members(&[1, 2]));
         let (mut link, mut near) = dial(&pipes, &one, local(2)).await;
         assert!(matches!(read(&mut link, &mut near).await, Some(LinkEvent::Opened { .. })));
-        let mut known = members(&[1]);
-        known.removed.insert(MemberId(2));
-        one.update(&pipes, known);
+        one.update(&pipes, two_removed());
         link.ping();
         write(&mut link, &mut near).await;
         let last = read(&mut link, &mut near).await;
@@ -370,9 +376,7 @@ fn a_removed_peer_that_only_pings_is_told_that_it_was_removed() {
 #[test]
 fn a_peer_has_ended_when_both_connections_are_closed_and_its_port_refuses() {
     on_pipes(async |pipes| {
-        let one = peers(1, &Rc::default());
-        let mut far = lay_pipe(&pipes);
-        one.update(&pipes, two_at("http://refuses-later:1"));
+        let (one, mut far) = one_dialling(&pipes, two_at("http://refuses-later:1"));
         greet(&mut far).await;
         let (_, near) = dial(&pipes, &one, local(2)).await;
         pipes.sleep(RETRY).await;
@@ -389,8 +393,7 @@ fn a_peer_has_ended_when_both_connections_are_closed_and_its_port_refuses() {
 #[test]
 fn a_peer_that_has_dialled_is_dialled_at_once() {
     on_pipes(async |pipes| {
-        let one = peers(1, &Rc::default());
-        one.update(&pipes, two_at("http://nowhere:1"));
+        let (one, _) = one_knowing(&pipes, two_at("http://nowhere:1"));
         pipes.sleep(RETRY / 10).await;
         let before = pipes.dialled.borrow().len();
         assert_eq!(speak_as(&pipes, &one, local(2)).await, None);
@@ -402,11 +405,9 @@ fn a_peer_that_has_dialled_is_dialled_at_once() {
 #[test]
 fn a_dialler_tells_the_other_end_why_it_refuses_it() {
     on_pipes(async |pipes| {
-        let one = peers(1, &Rc::default());
-        let mut far = lay_pipe(&pipes);
         let mut known = members(&[1, 2]);
         known.births.insert(MemberId(2), 77);
-        one.update(&pipes, known);
+        let (_one, mut far) = one_dialling(&pipes, known);
         let mut link = greet(&mut far).await;
         let refused = LinkEvent::Closed(LinkError::RefusedBy(Refusal::OtherBirth));
         assert_eq!(read(&mut link, &mut far).await, Some(refused));
@@ -416,10 +417,8 @@ fn a_dialler_tells_the_other_end_why_it_refuses_it() {
 #[test]
 fn a_peer_that_refuses_after_its_hello_is_never_active_and_is_logged_once() {
     on_pipes(async |pipes| {
-        let complaints: Rc<Complaints> = Rc::default();
-        let one = peers(1, &complaints);
         let attempts = [lay_pipe(&pipes), lay_pipe(&pipes)];
-        one.update(&pipes, members(&[1, 2]));
+        let (one, complaints) = one_knowing(&pipes, members(&[1, 2]));
         for mut far in attempts {
             greet(&mut far).await;
             pipes.sleep(RETRY / 10).await;
@@ -435,9 +434,7 @@ fn a_peer_that_refuses_after_its_hello_is_never_active_and_is_logged_once() {
 #[test]
 fn a_member_is_dialled_at_its_last_address_if_its_listed_url_fails() {
     on_pipes(async |pipes| {
-        let one = peers(1, &Rc::default());
-        let mut far = lay_pipe(&pipes);
-        one.update(&pipes, members(&[1, 2]));
+        let (one, mut far) = one_dialling(&pipes, members(&[1, 2]));
         greet(&mut far).await;
         pipes.sleep(Duration::from_secs(1)).await;
         // An operator enters a URL that does not work, or not yet. The connection that works goes
@@ -451,9 +448,7 @@ fn a_member_is_dialled_at_its_last_address_if_its_listed_url_fails() {
         pipes.sleep(Duration::from_secs(1)).await;
         assert_eq!(seen(&one), ["disconnected", "connected"]);
         assert_eq!(*pipes.dialled.borrow(), ["other:2380", "other:2380"]);
-        let mut gone = members(&[1]);
-        gone.removed.insert(MemberId(2));
-        one.update(&pipes, gone);
+        one.update(&pipes, two_removed());
         pipes.sleep(Duration::from_secs(1)).await;
         assert_eq!((seen(&one), one.connected()), (vec!["disconnected"], 0));
     });
@@ -462,9 +457,8 @@ fn a_member_is_dialled_at_its_last_address_if_its_listed_url_fails() {
 #[test]
 fn a_member_is_dialled_at_the_url_that_it_advertises() {
     on_pipes(async |pipes| {
-        let one = peers(1, &Rc::default());
         // The state is from before the peer moved, like that of a member that has just been added.
-        one.update(&pipes, two_at("http://nowhere:1"));
+        let (one, _) = one_knowing(&pipes, two_at("http://nowhere:1"));
         pipes.sleep(Duration::from_secs(1)).await;
         assert_eq!(seen(&one).len(), 0);
         let mut far = lay_pipe(&pipes);
@@ -479,9 +473,7 @@ fn a_member_is_dialled_at_the_url_that_it_advertises() {
 #[test]
 fn the_core_learns_which_peer_has_refused_this_member_as_removed() {
     on_pipes(async |pipes| {
-        let one = peers(1, &Rc::default());
-        let mut far = lay_pipe(&pipes);
-        one.update(&pipes, members(&[1, 2]));
+        let (one, mut far) = one_dialling(&pipes, members(&[1, 2]));
         read(&mut acceptor(), &mut far).await;
         refuse(&mut far).await;
         pipes.sleep(Duration::from_secs(1)).await;
@@ -497,8 +489,7 @@ fn the_core_learns_which_peer_has_refused_this_member_as_removed() {
 #[test]
 fn the_address_of_a_clone_stays_refused_if_another_peer_detected_the_clone_first() {
     on_pipes(async |pipes| {
-        let one = peers(1, &Rc::default());
-        one.update(&pipes, members(&[1, 2]));
+        let (one, _) = one_knowing(&pipes, members(&[1, 2]));
         one.admission.borrow_mut().set_reached(MemberId(2), Some(Incarnation(2)));
         let clone = |run, url: &str| {
             let hello = PeerHello { incarnation: Incarnation(run), ..local(2).hello };

@@ -14,7 +14,6 @@ use holdfast_core::entry::command::Command;
 use holdfast_core::id::{LeaseId, Position, RequestId, Revision, Term};
 use holdfast_core::limits::Limits;
 use holdfast_core::machine::{Applied, Machine};
-use holdfast_core::node::input::Input;
 use holdfast_core::node::output::Reclaim;
 use holdfast_core::store::View;
 use holdfast_core::watch::{HubOptions, WatchCreate, WatchRequest, WatchStreamId};
@@ -129,11 +128,7 @@ impl Rig {
     fn ask(&mut self, edge: usize, call: u64, query: Query) -> Vec<(RequestId, Op)> {
         let asked = CallQuery { call: StreamId(call), query, by: Credential::None };
         self.edges[edge].take_query(NOW, asked, Arrival::default(), &mut self.inbox);
-        let requests = self.inbox.drain(..).map(|event| match event {
-            DriverInput::Core(Input::Request(request)) => request,
-            other => panic!("an edge only asks, not {other:?}"),
-        });
-        let ops = requests.map(|request| match request.ask {
+        let ops = self.inbox.drain(..).map(aids::request).map(|request| match request.ask {
             holdfast_core::api::request::Ask::Propose(op) => (request.id, op),
             other => panic!("only writes are asked here, not {other:?}"),
         });
@@ -165,11 +160,7 @@ impl Rig {
 }
 
 fn put(key: usize) -> Op {
-    Op::Put(Put {
-        key: format!("k{key}").into(),
-        value: Bytes::from_static(b"value"),
-        ..Put::default()
-    })
+    Op::Put(Put { key: format!("k{key}").into(), value: "value".into(), ..Put::default() })
 }
 
 proptest! {
@@ -207,11 +198,8 @@ fn an_answer_is_read_from_the_state_of_its_own_turn() {
     let mut rig = Rig::roomy();
     rig.put(1);
     rig.look();
-    let query = Query::Write(Write::DeleteRange(DeleteRange {
-        keys: KeyRange::single("k1"),
-        prev_kv: true,
-    }));
-    let asked = rig.ask(1, 5, query);
+    let delete = DeleteRange { keys: KeyRange::single("k1"), prev_kv: true };
+    let asked = rig.ask(1, 5, Query::Write(Write::DeleteRange(delete)));
     assert_eq!(asked[0].0.sequence, RequestId::first_of(1) + 1);
     rig.turn(asked, Vec::new());
     rig.turn(vec![(RequestId::default(), Op::Compact { revision: Revision(3) })], Vec::new());

@@ -111,23 +111,14 @@ fn keys_are_read_from_pkcs1_pkcs8_and_certificates() {
         ("RS256", &b""[..], &file!("rsa.pkcs1.pem")[..]),
         ("RS256", file!("rsa.crt.pem"), file!("rsa.pem")),
         ("ES256", file!("p256.pub.pem"), file!("p256.pkcs8.pem")),
+        // A public key of RSA may lack its wrapping.
+        ("RS256", file!("rsa.pkcs1.pub.pem"), file!("rsa.pem")),
+        // A curve may be given by its parameters.
+        ("ES256", file!("p256.pub.pem"), file!("p256.explicit.pem")),
+        ("ES256", file!("p256.explicit.pub.pem"), file!("p256.explicit.pem")),
     ] {
         let signer = Signer::new(&options(method), public, private).expect(method);
         assert!(signer.can_sign());
-    }
-}
-
-#[test]
-fn an_rsa_public_key_may_lack_its_wrapping() {
-    let public = file!("rsa.pkcs1.pub.pem");
-    Signer::new(&options("RS256"), public, file!("rsa.pem")).expect("they match");
-}
-
-#[test]
-fn a_curve_may_be_given_by_its_parameters() {
-    let private = file!("p256.explicit.pem");
-    for public in [&file!("p256.pub.pem")[..], file!("p256.explicit.pub.pem")] {
-        Signer::new(&options("ES256"), public, private).expect("they match");
     }
 }
 

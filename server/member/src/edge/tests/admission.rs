@@ -36,18 +36,13 @@ impl Rig {
     /// The calls whose requests reach the driver in the next turn, and the ids of those requests.
     fn passed(&mut self) -> (Vec<u64>, Vec<RequestId>) {
         self.edge.flush(self.now, &mut self.inbox);
-        let id = |input| match input {
-            DriverInput::Core(Input::Request(request)) => request.id,
-            other => panic!("no request but {other:?}"),
-        };
-        let ids: Vec<RequestId> = self.inbox.drain(..).map(id).collect();
+        let ids: Vec<_> = self.inbox.drain(..).map(|input| aids::request(input).id).collect();
         (ids.iter().map(|id| self.edge.asker(*id).expect("it is open").0).collect(), ids)
     }
 
     fn succeed(&mut self, requests: &[RequestId]) {
         for id in requests {
-            let response = self.apply(put(0));
-            self.publish();
+            let response = self.commit(put(0));
             self.edge.replied(*id, Ok(response));
         }
         assert_eq!(self.answers().len(), requests.len());

@@ -2,17 +2,20 @@
 
 use std::sync::Arc;
 
+use holdfast_core::api::request::Request;
 use holdfast_core::api::response::{Body, Member, Response};
 use holdfast_core::id::{ClusterId, Incarnation, MemberId, Revision, Term};
 use holdfast_core::limits::Limits;
 use holdfast_core::machine;
 use holdfast_core::message::SnapshotMeta;
+use holdfast_core::node::input::Input;
 use holdfast_core::node::output::Reclaim;
 use holdfast_core::store::View;
 use holdfast_core::support::answer_memory::AnswerMemory;
 use holdfast_storage::disk::{Disk, DiskOp, Token};
 use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions};
 
+use crate::driver::DriverInput;
 use crate::edge::EdgeConfig;
 
 pub(crate) const MEMBER: MemberId = MemberId(1);
@@ -59,6 +62,11 @@ pub(crate) fn perform(engine: &mut Engine, disk: &dyn Disk, mut ops: Vec<(Token,
     while let Some((token, op)) = ops.pop() {
         engine.completed(token.number, disk.perform(op), &mut ops);
     }
+}
+
+pub(crate) fn request(input: DriverInput) -> Request {
+    let DriverInput::Core(Input::Request(request)) = input else { panic!("no request: {input:?}") };
+    request
 }
 
 pub(crate) fn response(body: Body) -> Response {

@@ -1,35 +1,21 @@
 //! Tests of logins, tokens and permissions with an engine in memory. The tests play the driver.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::Arc;
-use std::time::Duration;
 
-use bytes::Bytes;
 use holdfast_core::api::alarm::AlarmOp;
 use holdfast_core::api::auth::{AuthOp, AuthQuery, AuthReply, Permission, PermissionType, Secret};
 use holdfast_core::api::membership::MemberChange;
-use holdfast_core::api::query::{Answer, AnswerBody, Downgrade, Header, Write, lease_status};
-use holdfast_core::api::request::{KeyRange, Put, Range, RangeEnd, Request};
-use holdfast_core::api::response::{AlarmKind, Body};
-use holdfast_core::entry::command::Command;
-use holdfast_core::id::{ClusterId, Index, LeaseId, MemberId, Position, Term};
-use holdfast_core::limits::Limits;
-use holdfast_core::machine::{Applied, Machine};
-use holdfast_core::node::input::Input;
-use holdfast_core::store::View;
-use holdfast_core::watch::{WatchCreate, WatchRequest};
+use holdfast_core::api::query::{Downgrade, Header};
+use holdfast_core::api::response::AlarmKind;
+use holdfast_core::id::ClusterId;
 use holdfast_net::call::{Metadata, Method};
 use holdfast_net::wire::{Origin, WireLimits};
-use holdfast_storage::disk::MemoryDisk;
-use holdfast_storage::engine::{Engine, EngineOptions};
 
-use super::aids::{self, MEMBER};
+use super::*;
 use crate::auth::jwt::{JwtOptions, Signer};
 use crate::auth::vault::{Done, InlineVault, Vault, Work};
 use crate::auth::{AuthOptions, Token, TokenOptions};
-use crate::edge::*;
 use crate::services::multi_step::{MultiStepCall, Step};
 
 mod operators;
@@ -102,10 +88,8 @@ impl Rig {
     pub(crate) fn populated(auth: AuthOptions) -> Rig {
         let mut rig = Rig::with(auth);
         let name = |name: &str| name.to_owned();
-        for (user, password) in [("root", "r"), ("bob", "b")] {
-            let (name, password) = (name(user), Secret::from(password));
-            rig.done(Query::Auth(AuthQuery::UserAdd { name, password }));
-        }
+        rig.done(user_add("root", "r"));
+        rig.done(user_add("bob", "b"));
         rig.call(AuthOp::UserGrantRole { user: name("root"), role: name("root") });
         rig.call(AuthOp::RoleAdd { name: name("r") });
         for (key, range_end, kind) in
@@ -135,6 +119,13 @@ impl Rig {
         call
     }
 
+    fn apply(&mut self, command: &Command) -> Applied {
+        self.index += 1;
+        let (at, mut applied) = (Position::new(self.index, 1), Applied::default());
+        self.machine.apply(at, command, &mut self.engine, &mut applied).expect("memory works");
+        applied
+    }
+
     /// Applies, publishes and answers all requests that the edge has handed over.
     fn turn(&mut self) {
         self.edge.flush(self.now, &mut self.inbox);
@@ -145,13 +136,8 @@ impl Rig {
             };
             let body = match ask {
                 Ask::Propose(op) => {
-                    self.index += 1;
-                    let at = Position::new(self.index, 1);
-                    let command = Command::new(id, identity, op);
-                    let mut applied = Applied::default();
-                    let engine = &mut self.engine;
-                    self.machine.apply(at, &command, engine, &mut applied).expect("memory works");
-                    tokens.append(&mut applied.tokens);
+                    let applied = self.apply(&Command::new(id, identity, op));
+                    tokens.extend(applied.tokens);
                     applied.result
                 }
                 Ask::LeaseKeepAlive { .. } => Ok(Body::LeaseKeepAlive { ttl: 60 }),
@@ -203,6 +189,13 @@ impl Rig {
         self.done(Query::Auth(AuthQuery::Op(op)));
     }
 
+    /// Proposes the entry that gives bob a token with this secret part.
+    fn assign_to_bob(&mut self, secret: &str) {
+        let checked = self.edge.access.state().revision;
+        let op = AuthOp::Authenticate { user: "bob".to_owned(), token: secret.into(), checked };
+        self.begin(&Credential::System, Query::Auth(AuthQuery::Op(op)));
+    }
+
     /// Runs a multi-step call until it ends or watches. Returns the error's text.
     fn multi_step(&mut self, by: &Credential, method: Method, message: Bytes) -> Option<String> {
         let origin = Origin { cluster: ClusterId(1), member: MEMBER };
@@ -229,9 +222,13 @@ impl Rig {
     }
 }
 
-fn login(name: &str, password: &str) -> Query {
+pub(super) fn login(name: &str, password: &str) -> Query {
     let (name, password) = (name.to_owned(), password.into());
     Query::Auth(AuthQuery::Authenticate { name, password })
+}
+
+pub(super) fn user_add(name: &str, password: &str) -> Query {
+    Query::Auth(AuthQuery::UserAdd { name: name.to_owned(), password: password.into() })
 }
 
 fn get(keys: KeyRange) -> Query {
@@ -243,22 +240,16 @@ fn point(key: &'static str) -> KeyRange {
 }
 
 fn put(key: &str, lease: i64) -> Query {
-    Query::Write(Write::Put(Put {
-        key: Bytes::copy_from_slice(key.as_bytes()),
-        value: "v".into(),
-        lease: LeaseId(lease),
-        ..Put::default()
-    }))
+    let key = key.to_owned().into();
+    let put = Put { key, value: "v".into(), lease: LeaseId(lease), ..Put::default() };
+    Query::Write(Write::Put(put))
 }
 
-fn hmac(ttl: Duration) -> AuthOptions {
-    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/src/auth/jwt/testdata/shared");
-    let options = JwtOptions {
-        sign_method: "HS256".to_owned(),
-        priv_key: file.to_owned(),
-        ttl: Some(ttl),
-        ..JwtOptions::default()
-    };
+/// Options for signed tokens, with a file of `testdata` as the private or the public key.
+fn signed(method: &str, key: &str, ttl: Option<Duration>) -> AuthOptions {
+    let file = format!("{}/src/auth/jwt/testdata/{key}", env!("CARGO_MANIFEST_DIR"));
+    let mut options = JwtOptions { sign_method: method.to_owned(), ttl, ..JwtOptions::default() };
+    *(if key.contains(".pub") { &mut options.pub_key } else { &mut options.priv_key }) = file;
     let signer = Signer::load(&options).expect("the key is there");
     AuthOptions { tokens: TokenOptions::Jwt(signer), ..AuthOptions::default() }
 }
@@ -325,9 +316,7 @@ fn a_login_with_a_wrong_password_fails() {
     assert_eq!(rig.log_in("bob", ""), Err(Rejection::AuthFailed));
     rig.call(AuthOp::Disable);
     assert_eq!(rig.log_in("bob", "b"), Err(Rejection::AuthNotEnabled));
-    let long = "x".repeat(73);
-    let too_long =
-        Query::Auth(AuthQuery::UserAdd { name: "new".to_owned(), password: long.as_str().into() });
+    let too_long = user_add("new", &"x".repeat(73));
     assert_eq!(rig.ask(&Credential::None, too_long), Err(Rejection::PasswordTooLong));
 }
 
@@ -425,13 +414,8 @@ fn a_call_waits_until_the_entry_that_assigns_its_token_is_applied() {
     assert_eq!(rig.edge.next_watch(), None, "what comes behind waits too");
     let timeout = rig.edge.config.limits.request_timeout;
     assert!(rig.edge.deadline() <= rig.now + timeout, "nothing else would end the waiting");
-    let op = |checked| {
-        let (user, token) = ("bob".to_owned(), Secret::from(prefix));
-        Query::Auth(AuthQuery::Op(AuthOp::Authenticate { user, token, checked }))
-    };
     rig.begin(&Credential::System, put("x", 0));
-    let revision = rig.edge.access.state().revision;
-    rig.begin(&Credential::System, op(revision));
+    rig.assign_to_bob(prefix);
     for call in calls {
         assert!(rig.finish(call).is_ok(), "{call:?}");
     }
@@ -467,10 +451,7 @@ fn requests_are_handed_over_in_the_order_of_their_numbers() {
     let (prefix, index) = parts(&bob);
     let next = Credential::token(format!("{prefix}.{}", index + 1));
     let parked = rig.begin(&next, put("a", 0));
-    let (user, token) = ("bob".to_owned(), Secret::from(prefix));
-    let checked = rig.edge.access.state().revision;
-    let assign = AuthOp::Authenticate { user, token, checked };
-    rig.begin(&Credential::System, Query::Auth(AuthQuery::Op(assign)));
+    rig.assign_to_bob(prefix);
     rig.turn();
     rig.begin(&Credential::System, put("b", 0));
     rig.edge.flush(rig.now, &mut rig.inbox);
@@ -550,8 +531,7 @@ fn a_watcher_needs_read_permission_when_it_is_created() {
 #[test]
 fn a_new_user_does_not_inherit_the_watchers_of_a_deleted_one() {
     for is_restored in [false, true] {
-        let mut rig = Rig::populated(AuthOptions::default());
-        let (stream, bob) = (WatchStreamId(1), rig.log_in("bob", "b").expect("it is right"));
+        let ((mut rig, bob), stream) = (Rig::with_bob(), WatchStreamId(1));
         rig.edge.open_watch(rig.now, stream, &bob);
         let create = WatchRequest::Create(watch_of("a", 0));
         rig.edge.watch(rig.now, stream, create, &bob).expect("nobody waits");
@@ -561,11 +541,8 @@ fn a_new_user_does_not_inherit_the_watchers_of_a_deleted_one() {
             AuthOp::UserAdd { name: name(), password: "new".into(), no_password: false },
             AuthOp::UserGrantRole { user: name(), role: "r".into() },
         ] {
-            rig.index += 1;
             let command = Command::new(rig.edge.last_request(), Identity::SYSTEM, Op::Auth(op));
-            let (at, mut applied) = (Position::new(rig.index, 1), Applied::default());
-            rig.machine.apply(at, &command, &mut rig.engine, &mut applied).expect("memory works");
-            tokens.extend(applied.tokens.into_iter().filter(|_| !is_restored));
+            tokens.extend(rig.apply(&command).tokens.into_iter().filter(|_| !is_restored));
         }
         let (snapshot, events) = (rig.engine.publish(), Vec::new());
         rig.edge
@@ -617,7 +594,7 @@ fn permissions_for_lists_of_leases_are_checked_key_by_key() {
 
 #[test]
 fn a_signed_token_ends_with_the_next_change_of_users() {
-    let mut rig = Rig::populated(hmac(Duration::from_secs(60)));
+    let mut rig = Rig::populated(signed("HS256", "shared", Some(Duration::from_secs(60))));
     let bob = rig.log_in("bob", "b").expect("the right password");
     let root = rig.log_in("root", "r").expect("the right password");
     assert!(rig.ask(&bob, get(point("a"))).is_ok());
@@ -638,15 +615,7 @@ fn a_login_fails_at_a_member_that_cannot_issue_tokens() {
     let nothing = AuthOptions { tokens: TokenOptions::Nothing, ..AuthOptions::default() };
     let mut rig = Rig::populated(nothing);
     assert_eq!(rig.log_in("bob", "b"), Err(Rejection::AuthFailed));
-    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/src/auth/jwt/testdata/ed25519.pub.pem");
-    let options = JwtOptions {
-        sign_method: "EdDSA".to_owned(),
-        pub_key: file.to_owned(),
-        ..JwtOptions::default()
-    };
-    let signer = Signer::load(&options).expect("the key is there");
-    let verify = AuthOptions { tokens: TokenOptions::Jwt(signer), ..AuthOptions::default() };
-    let mut rig = Rig::populated(verify);
+    let mut rig = Rig::populated(signed("EdDSA", "ed25519.pub.pem", None));
     assert_eq!(rig.log_in("bob", "b"), Err(Rejection::VerifyOnly));
     assert_eq!(rig.log_in("bob", "x"), Err(Rejection::AuthFailed));
 }
@@ -655,13 +624,11 @@ fn a_login_fails_at_a_member_that_cannot_issue_tokens() {
 fn the_number_of_concurrent_password_hashes_is_bounded() {
     let mut rig = Rig::with(AuthOptions { hashes_max: 2, ..AuthOptions::default() });
     for n in 0..3 {
-        let (name, password) = (format!("u{n}"), Secret::from("x"));
-        rig.begin(&Credential::None, Query::Auth(AuthQuery::UserAdd { name, password }));
+        rig.begin(&Credential::None, user_add(&format!("u{n}"), "x"));
     }
     assert_eq!(rig.finish(StreamId(3)), Err(Rejection::TooManyRequests));
     assert!(rig.finish(StreamId(1)).is_ok());
-    let (name, password) = ("u3".to_owned(), Secret::from("x"));
-    assert!(rig.ask(&Credential::None, Query::Auth(AuthQuery::UserAdd { name, password })).is_ok());
+    assert!(rig.ask(&Credential::None, user_add("u3", "x")).is_ok());
 }
 
 #[test]
@@ -697,20 +664,13 @@ fn a_call_of_several_requests_needs_the_rights_of_each() {
 
     let leader = || Some(election::LeaderKey { key: "x/1".into(), lease: 7, ..Default::default() });
     let (name, key, value, lease) = ("x", "x/1", "v", 7);
+    let campaign = election::CampaignRequest { name: name.into(), lease, value: value.into() };
+    let proclaim = election::ProclaimRequest { leader: leader(), value: value.into() };
     let calls = [
         (Method::Lock, "rw", lock::LockRequest { name: name.into(), lease }.encode_to_vec()),
         (Method::Unlock, "w", lock::UnlockRequest { key: key.into() }.encode_to_vec()),
-        (
-            Method::Campaign,
-            "rw",
-            election::CampaignRequest { name: name.into(), lease, value: value.into() }
-                .encode_to_vec(),
-        ),
-        (
-            Method::Proclaim,
-            "rw",
-            election::ProclaimRequest { leader: leader(), value: value.into() }.encode_to_vec(),
-        ),
+        (Method::Campaign, "rw", campaign.encode_to_vec()),
+        (Method::Proclaim, "rw", proclaim.encode_to_vec()),
         (Method::Leader, "r", election::LeaderRequest { name: name.into() }.encode_to_vec()),
         (Method::Resign, "rw", election::ResignRequest { leader: leader() }.encode_to_vec()),
     ];
@@ -725,8 +685,7 @@ fn a_call_of_several_requests_needs_the_rights_of_each() {
     ];
     for (has, kind) in kinds {
         let (user, role) = (format!("user-{has}"), format!("role-{has}"));
-        let add = AuthQuery::UserAdd { name: user.clone(), password: Secret::from("p") };
-        rig.done(Query::Auth(add));
+        rig.done(user_add(&user, "p"));
         rig.call(AuthOp::RoleAdd { name: role.clone() });
         if let Some(kind) = kind {
             let permission = Some(Permission { key: "x/".into(), range_end: "x0".into(), kind });

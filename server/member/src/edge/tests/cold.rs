@@ -57,7 +57,7 @@ fn large_put(number: usize) -> Put {
 /// An edge whose 500 values are on the disk only, each in a block of its own.
 fn cold() -> (Rig, Arc<NotingDisk>) {
     let disk = Arc::new(NotingDisk::default());
-    let mut rig = Rig::on(disk.clone(), &[MEMBER], Limits::default(), HashChecks::default());
+    let mut rig = Rig::on(disk.clone(), &[MEMBER], aids::config(Limits::default()));
     for number in 0..500 {
         rig.apply(Op::Put(large_put(number * 7 % 500)));
     }
@@ -103,8 +103,7 @@ fn a_watcher_gets_a_previous_pair_after_the_readers_have_loaded_it() {
     rig.watch(1, 0, true);
     rig.watch(2, 0, false);
     rig.poll();
-    (0..3).for_each(|number| drop(rig.apply(put(number))));
-    rig.publish();
+    rig.put_all(0..3);
     assert_eq!((rig.poll(), disk.take()), (BTreeMap::from([(1, 0), (2, 3)]), "eee".into()));
     assert_eq!((rig.poll(), disk.take()), (BTreeMap::from([(1, 3)]), "rrr".into()));
 }
@@ -112,8 +111,7 @@ fn a_watcher_gets_a_previous_pair_after_the_readers_have_loaded_it() {
 #[test]
 fn a_watcher_gets_past_events_after_the_readers_have_loaded_them() {
     let (mut rig, disk) = cold();
-    (0..3).for_each(|number| drop(rig.apply(put(number))));
-    rig.publish();
+    rig.put_all(0..3);
     for (stream, start, events) in [(1, 502, 3), (2, 2, 503)] {
         rig.watch(stream, start, true);
         assert_eq!((rig.poll(), disk.take()), (BTreeMap::from([(stream, 0)]), String::new()));
@@ -159,8 +157,7 @@ fn a_command_pauses_while_another_thread_reads_its_value() {
 #[test]
 fn hashes_and_filtered_ranges_of_old_revisions_are_left_to_the_readers() {
     let (mut rig, disk) = cold();
-    rig.apply(put(0));
-    rig.publish();
+    rig.commit(put(0));
     let old = Range { serializable: true, revision: 501, mod_min: 2, ..Range::of(all()) };
     rig.ask(1, Query::Range(old));
     rig.ask(2, Query::HashKv { revision: 0 });

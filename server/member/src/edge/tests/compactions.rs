@@ -8,9 +8,8 @@ use super::*;
 fn scene() -> (Rig, Arc<MemoryDisk>) {
     let disk = Arc::new(MemoryDisk::new());
     let limits = Limits { edge_slice_keys: 64, ..Limits::default() };
-    let mut rig = Rig::on(disk.clone(), &[MEMBER], limits, HashChecks::default());
-    (0..300).for_each(|number| drop(rig.apply(put(number))));
-    rig.publish();
+    let mut rig = Rig::on(disk.clone(), &[MEMBER], aids::config(limits));
+    rig.put_all(0..300);
     (rig, disk)
 }
 
@@ -24,8 +23,7 @@ impl Rig {
     /// Puts a key, decides a compaction to that revision, and publishes both.
     fn put_and_compact(&mut self) -> Revision {
         let revision = self.apply(put(0)).revision;
-        self.apply(Op::Compact { revision });
-        self.publish();
+        self.commit(Op::Compact { revision });
         revision
     }
 

@@ -1,10 +1,7 @@
 //! Tests of three edges that compare their hashes. The tests carry the messages.
 
 use holdfast_core::api::alarm::AlarmOp;
-use holdfast_core::api::status::{Role, Status};
-use holdfast_core::id::Revision;
 use holdfast_core::message::{HashAsk, Message};
-use holdfast_core::node::fact::Fact;
 
 use super::*;
 
@@ -26,27 +23,26 @@ impl Cluster {
             let mut voters = ids;
             voters.swap(0, first);
             let limits = Limits { edge_slice_keys: 16, ..Limits::default() };
-            let mut rig = Rig::among(&voters, limits, checks);
+            let config = EdgeConfig { hash_checks: checks, ..aids::config(limits) };
+            let mut rig = Rig::among(&voters, config);
             rig.turn(first == 0, &[]);
             rig
         };
         Cluster { members: (0..3).map(member).collect(), away: None }
     }
 
-    fn apply(&mut self, member: usize, op: Op) {
-        self.members[member].apply(op);
-        self.members[member].publish();
-    }
-
-    fn apply_all(&mut self, op: impl Fn() -> Op) {
-        (0..3).for_each(|member| self.apply(member, op()));
+    /// Makes the first members put one key each.
+    fn put_each(&mut self, numbers: &[usize]) {
+        for (rig, number) in self.members.iter_mut().zip(numbers) {
+            rig.commit(put(*number));
+        }
     }
 
     /// Makes all members apply and publish a compaction.
     fn compact(&mut self, before: i64, revision: i64) {
         let (before, revision) = (Revision(before), Revision(revision));
-        self.apply_all(|| Op::Compact { revision });
         for (place, rig) in self.members.iter_mut().enumerate() {
+            rig.commit(Op::Compact { revision });
             rig.turn(place == 0, &[Fact::Compacted { revision, before }]);
         }
     }
@@ -104,9 +100,7 @@ impl Rig {
                 (Response { revision: Revision(0), term: Term(1), body: Body::Done }, None)
             }
             Ask::Propose(op @ Op::Alarm(AlarmOp::Raise { member, .. })) => {
-                let response = self.apply(op);
-                self.publish();
-                (response, Some(member.0))
+                (self.commit(op), Some(member.0))
             }
             ask => panic!("unexpected: {ask:?}"),
         };
@@ -116,8 +110,7 @@ impl Rig {
 
     fn compact(&mut self, before: i64, revision: i64) {
         let (before, revision) = (Revision(before), Revision(revision));
-        self.apply(Op::Compact { revision });
-        self.publish();
+        self.commit(Op::Compact { revision });
         self.turn(true, &[Fact::Compacted { revision, before }]);
     }
 
@@ -146,9 +139,7 @@ impl Rig {
 
 fn filled(checks: HashChecks) -> Cluster {
     let mut cluster = Cluster::new(checks);
-    for number in 0..50 {
-        cluster.apply_all(|| put(number));
-    }
+    (0..50).for_each(|number| cluster.put_each(&[number; 3]));
     cluster
 }
 
@@ -159,9 +150,7 @@ fn the_periodic_check_raises_an_alarm_only_for_a_member_that_differs() {
     for _ in 0..3 {
         assert_eq!(cluster.pass(EVERY), [0; 0], "all are equal");
     }
-    cluster.apply(0, put(1));
-    cluster.apply(1, put(1));
-    cluster.apply(2, put(2));
+    cluster.put_each(&[1, 1, 2]);
     assert_eq!(cluster.pass(EVERY), [3]);
     let warnings = cluster.members[0].edge.take_warnings();
     assert!(warnings[0].contains("its hash at r52"), "{warnings:?}");
@@ -172,18 +161,16 @@ fn the_periodic_check_raises_an_alarm_only_for_a_member_that_differs() {
 fn an_unreachable_or_lagging_peer_gets_no_alarm_and_only_delays_the_check() {
     let mut cluster = filled(COMPARED);
     cluster.pass(Duration::ZERO);
-    cluster.apply(0, put(1));
-    cluster.apply(1, put(2));
+    cluster.put_each(&[1, 2]);
     cluster.away = Some(2);
     assert_eq!(cluster.pass(EVERY), [0; 0], "two have answered, and the third is waited for");
     assert_eq!(cluster.pass(EVERY / 2), [2], "no majority: the leader is believed");
     // The third member is behind. It is asked again when it has caught up.
     let mut cluster = filled(COMPARED);
     cluster.pass(Duration::ZERO);
-    cluster.apply(0, put(1));
-    cluster.apply(1, put(1));
+    cluster.put_each(&[1, 1]);
     assert_eq!(cluster.pass(EVERY), [0; 0]);
-    cluster.apply(2, put(2));
+    cluster.members[2].commit(put(2));
     assert_eq!(cluster.pass(Duration::from_secs(1)), [3]);
 }
 
@@ -200,9 +187,7 @@ fn hashes_of_compactions_are_remembered_compared_and_served() {
     assert_eq!(after.body, before.body);
     assert_eq!(cluster.members[0].hash_kv(31), Err(Rejection::Compacted));
     assert_eq!(cluster.pass(EVERY), [0; 0], "all are equal");
-    cluster.apply(0, put(1));
-    cluster.apply(1, put(2));
-    cluster.apply(2, put(2));
+    cluster.put_each(&[1, 2, 2]);
     cluster.compact(40, 52);
     cluster.pass(Duration::ZERO);
     assert_eq!(cluster.pass(EVERY), [1], "the majority is right, though the other leads");
@@ -211,8 +196,7 @@ fn hashes_of_compactions_are_remembered_compared_and_served() {
 /// A member with 500 keys that were written twice.
 fn rewritten() -> Rig {
     let mut rig = Rig::new(500, 64);
-    (0..500).for_each(|number| drop(rig.apply(put(number))));
-    rig.publish();
+    rig.put_all(0..500);
     rig
 }
 
@@ -263,8 +247,7 @@ fn few_states_are_kept_for_hashes_and_none_while_space_is_short() {
     let kept = |rig: &Rig| (600..640).filter(|revision| rig.keeps_state_of(*revision)).count();
     assert_eq!(kept(&rig), CompactionHashes::MAX);
     let kind = response::AlarmKind::NoSpace;
-    rig.apply(Op::Alarm(AlarmOp::Raise { member: MEMBER, kind, automatic: true }));
-    rig.publish();
+    rig.commit(Op::Alarm(AlarmOp::Raise { member: MEMBER, kind, automatic: true }));
     rig.taken();
     rig.now = rig.now + EVERY;
     rig.finish_hashes();
@@ -283,9 +266,7 @@ fn a_hash_at_revision_0_covers_the_newest_revision_after_a_compaction_to_0() {
 fn a_starting_member_learns_that_its_hash_differs_from_its_peers() {
     for (number, differs) in [(1, false), (2, true)] {
         let mut cluster = filled(HashChecks::default());
-        cluster.apply(0, put(1));
-        cluster.apply(1, put(1));
-        cluster.apply(2, put(number));
+        cluster.put_each(&[1, 1, number]);
         cluster.members[2].edge.check_initially();
         assert_eq!(cluster.pass(Duration::ZERO), [0; 0]);
         let found = cluster.members[2].edge.take_conclusion().expect("all have answered");

@@ -14,10 +14,12 @@ pub(super) fn rig(answer_bytes_max: usize) -> Rig {
 
 impl Rig {
     /// Runs turns with the clock stopped, until the edge waits for a later time. Returns the answers.
-    fn run_until_idle(&mut self) -> BTreeMap<u64, Answered> {
+    pub(super) fn run_until_idle(&mut self) -> BTreeMap<u64, Answered> {
         let mut found = BTreeMap::new();
         for _ in 0..500 {
-            found.extend(self.taken().into_iter().map(|(call, answer)| (call.0, answer)));
+            for (call, answer) in self.taken() {
+                assert!(found.insert(call.0, answer).is_none(), "{call:?} is answered twice");
+            }
             if self.edge.deadline() > self.now {
                 return found;
             }

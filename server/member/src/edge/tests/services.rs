@@ -33,12 +33,15 @@ fn services_at(now: Instant, edge: Edge) -> EdgeServices {
     EdgeServices::new(edge, config)
 }
 
+fn call(stream: StreamId, method: Method, metadata: Metadata, message: Bytes) -> FromClient {
+    FromClient::Call(Call { stream, method, metadata, timeout: None, message })
+}
+
 /// Whether a stream with two renewals stays open when the first fails for this reason.
 fn awaits_second_renewal(rejection: Rejection) -> bool {
     let mut services = services();
-    let (stream, method, metadata) = (StreamId(1), Method::LeaseKeepAlive, Metadata::default());
-    let call = Call { stream, method, metadata, timeout: None, message: Bytes::new() };
-    services.handle(FromClient::Call(call));
+    let stream = StreamId(1);
+    services.handle(call(stream, Method::LeaseKeepAlive, Metadata::default(), Bytes::new()));
     for _ in 0..2 {
         services.handle(FromClient::Message { stream, message: Bytes::from_static(b"\x08\x07") });
     }
@@ -131,9 +134,7 @@ fn long_requests_are_bounded_by_their_bytes_until_their_calls_end() {
     for (first, is_cancelled) in [(10, true), (20, false), (30, true)] {
         let streams = (first..).map(StreamId).take(calls.len());
         for (stream, (method, bytes, is_taken)) in streams.clone().zip(calls) {
-            let (metadata, message) = (Metadata::default(), request_of(method, bytes));
-            let call = Call { stream, method, metadata, timeout: None, message };
-            services.handle(FromClient::Call(call));
+            services.handle(call(stream, method, Metadata::default(), request_of(method, bytes)));
             assert_eq!(services.method_of(stream).is_some(), is_taken, "{stream:?}");
         }
         if is_cancelled {
@@ -160,14 +161,7 @@ fn a_token_expires_while_its_edge_is_idle() {
         // The edge has its last turn while the token is valid.
         rig.edge.flush(rig.now + Duration::from_secs(280), &mut Vec::new());
         let mut services = services_at(rig.now + Duration::from_secs(idle_seconds), rig.edge);
-        let (stream, method, message) = (StreamId(1), Method::Range, request_of(Method::Range, 3));
-        services.handle(FromClient::Call(Call {
-            stream,
-            method,
-            metadata,
-            timeout: None,
-            message,
-        }));
+        services.handle(call(StreamId(1), Method::Range, metadata, request_of(Method::Range, 3)));
         assert_eq!(services.edge().user(&bob), user, "after {idle_seconds} s");
     }
 }

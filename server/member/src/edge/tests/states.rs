@@ -1,7 +1,7 @@
 //! Tests each state of a waiting call: what it waits for, what ends it, and what a cancellation
 //! does. [`crate::edge::calls`] describes the states.
 
-use holdfast_core::api::auth::{AuthOp, AuthQuery, AuthReply, Secret};
+use holdfast_core::api::auth::{AuthOp, AuthReply, Secret};
 use holdfast_core::api::response::PutDone;
 
 use super::*;
@@ -18,16 +18,9 @@ struct State {
     happen: fn(&mut Scene),
     /// The call's expected result after that event.
     answer: Result<(), Rejection>,
-    /// How the call ends if the event never happens.
-    end: End,
-}
-
-enum End {
-    /// The call needs no timeout: it waits for the next turn or for the end of some work, which
-    /// always comes.
-    Event,
-    /// The call is refused after this time.
-    After(Duration, Rejection),
+    /// After which time the call is refused if the event never happens, and why. `None` if it needs no
+    /// timeout: it waits for the next turn or for the end of some work, which always comes.
+    end: Option<(Duration, Rejection)>,
 }
 
 struct Scene {
@@ -44,12 +37,8 @@ impl From<Rig> for Scene {
 
 impl Scene {
     fn reply(&mut self, body: &Body) {
-        let rig = &mut self.rig;
-        for event in std::mem::take(&mut rig.inbox) {
-            let DriverInput::Core(Input::Request(request)) = event else {
-                panic!("no request but {event:?}")
-            };
-            rig.edge.replied(request.id, Ok(aids::response(body.clone())));
+        for request in self.rig.inbox.drain(..).map(aids::request) {
+            self.rig.edge.replied(request.id, Ok(aids::response(body.clone())));
         }
     }
 
@@ -64,15 +53,8 @@ impl Scene {
 
     /// Runs turns until nothing more happens without a new event. Returns the answers to the call.
     fn answers(&mut self) -> Vec<Result<(), Rejection>> {
-        let mut found = Vec::new();
-        for _ in 0..500 {
-            let answers = self.rig.taken().into_iter().filter(|(call, _)| *call == CALL);
-            found.extend(answers.map(|(_, answered)| answered.map(drop)));
-            if self.rig.edge.deadline() > self.rig.now {
-                return found;
-            }
-        }
-        panic!("the edge is always busy");
+        let answers = self.rig.run_until_idle().into_iter().filter(|(call, _)| *call == CALL.0);
+        answers.map(|(_, answered)| answered.map(drop)).collect()
     }
 
     fn pass(&mut self, time: Duration) {
@@ -104,25 +86,19 @@ fn waits_for_its_token() -> Scene {
 /// root is added through the edge, so that the edge's vault (password hasher) makes the hash. No
 /// other hash would match at login.
 fn waits_for_its_login() -> Scene {
-    let (root, password) = (|| "root".to_owned(), || Secret::from("x"));
-    let add = AuthQuery::UserAdd { name: root(), password: password() };
-    let mut scene = asked(Query::Auth(add));
+    let root = || "root".to_owned();
+    let mut scene = asked(auth::user_add("root", "x"));
     scene.pass(Duration::from_secs(1));
     scene.flush();
-    let Some(DriverInput::Core(Input::Request(Request { ask: Ask::Propose(add), .. }))) =
-        scene.rig.inbox.pop()
-    else {
-        panic!("the user is not proposed")
-    };
+    let request = aids::request(scene.rig.inbox.pop().expect("the user is proposed"));
+    let Ask::Propose(add) = request.ask else { panic!("the user is not proposed") };
     for op in [add, Op::Auth(AuthOp::UserGrantRole { user: root(), role: root() })] {
         scene.apply(op);
     }
     scene.apply(Op::Auth(AuthOp::Enable));
     scene.rig.edge.replied(scene.rig.edge.last_request(), Err(Rejection::Timeout));
     assert_eq!(scene.rig.taken().len(), 1);
-    scene
-        .rig
-        .ask(CALL.0, Query::Auth(AuthQuery::Authenticate { name: root(), password: password() }));
+    scene.rig.ask(CALL.0, auth::login("root", "x"));
     scene.reply(&Body::ReadIndex);
     scene.pass(Duration::from_secs(1));
     scene.flush();
@@ -138,12 +114,10 @@ fn waits_for_the_next_read_index() -> Scene {
 fn waits_for_the_state_of_the_leader() -> Scene {
     let mut rig = Rig::new(0, 64);
     let id = LeaseId(7);
-    rig.apply(Op::LeaseGrant { id, ttl: 60 });
-    rig.publish();
+    rig.commit(Op::LeaseGrant { id, ttl: 60 });
     rig.ask(CALL.0, Query::LeaseTimeToLive { id, keys: true });
-    let mut scene = Scene::from(rig);
-    scene.reply(&Body::LeaseTimeToLive { ttl: 50, granted: 60, applied: Index(2) });
-    scene
+    rig.reply(Body::LeaseTimeToLive { ttl: 50, granted: 60, applied: Index(2) });
+    rig.into()
 }
 
 fn waits_for_a_compaction() -> Scene {
@@ -152,19 +126,12 @@ fn waits_for_a_compaction() -> Scene {
     scene
 }
 
-const HEIR: MemberId = MemberId(2);
-
-fn led_by(leader: MemberId, role: Role) -> Status {
-    Status { leader: Some(leader), role, ..Status::default() }
-}
-
 fn waits_for_another_leader() -> Scene {
-    let mut rig = Rig::among(&[MEMBER, HEIR], Limits::default(), HashChecks::default());
+    let mut rig = Rig::among(&[MEMBER, HEIR], aids::config(Limits::default()));
     rig.edge.turned(led_by(MEMBER, Role::Leader), &[]);
     rig.ask(CALL.0, Query::MoveLeader { to: HEIR });
-    let mut scene = Scene::from(rig);
-    scene.reply(&Body::TransferLeadership);
-    scene
+    rig.reply(Body::TransferLeadership);
+    rig.into()
 }
 
 fn waits_for_its_turn_to_read() -> Scene {
@@ -190,14 +157,14 @@ fn at_the_driver() -> Vec<State> {
             begin: || asked(linearizable_get(0)),
             happen: |scene| scene.reply(&Body::ReadIndex),
             answer: Ok(()),
-            end: End::After(late, Rejection::Timeout),
+            end: Some((late, Rejection::Timeout)),
         },
         State {
             waits_for: "the result of its write",
             begin: || asked(put_query(0)),
             happen: |scene| scene.reply(&Body::Put(PutDone::default())),
             answer: Ok(()),
-            end: End::After(late, Rejection::Timeout),
+            end: Some((late, Rejection::Timeout)),
         },
         State {
             waits_for: "the log entry of its login",
@@ -207,7 +174,7 @@ fn at_the_driver() -> Vec<State> {
                 scene.reply(&Body::Auth(AuthReply::Authenticated { token, revision: 1 }));
             },
             answer: Ok(()),
-            end: End::After(late, Rejection::Timeout),
+            end: Some((late, Rejection::Timeout)),
         },
     ]
 }
@@ -222,7 +189,7 @@ fn for_an_event() -> Vec<State> {
             happen: |scene| scene.apply(put(0)),
             // The entry assigns no token.
             answer: Err(Rejection::InvalidAuthToken),
-            end: End::After(request, Rejection::InvalidAuthToken),
+            end: Some((request, Rejection::InvalidAuthToken)),
         },
         State {
             waits_for: "the request for a read index",
@@ -232,14 +199,14 @@ fn for_an_event() -> Vec<State> {
                 scene.reply(&Body::ReadIndex);
             },
             answer: Ok(()),
-            end: End::Event,
+            end: None,
         },
         State {
             waits_for: "the state in which the leader has answered about a lease",
             begin: waits_for_the_state_of_the_leader,
             happen: |scene| scene.apply(put(0)),
             answer: Ok(()),
-            end: End::After(request, Rejection::Timeout),
+            end: Some((request, Rejection::Timeout)),
         },
         State {
             waits_for: "the end of a compaction",
@@ -249,14 +216,14 @@ fn for_an_event() -> Vec<State> {
                 scene.rig.edge.turned(Status::default(), &[finished]);
             },
             answer: Ok(()),
-            end: End::Event,
+            end: None,
         },
         State {
             waits_for: "another member to lead",
             begin: waits_for_another_leader,
             happen: |scene| scene.rig.edge.turned(led_by(HEIR, Role::Follower), &[]),
             answer: Ok(()),
-            end: End::After(request, Rejection::TimeoutLeaderTransfer),
+            end: Some((request, Rejection::TimeoutLeaderTransfer)),
         },
     ]
 }
@@ -267,24 +234,21 @@ fn under_way() -> Vec<State> {
     vec![
         State {
             waits_for: "the hash of a password",
-            begin: || {
-                let (name, password) = ("ann".to_owned(), Secret::from("x"));
-                asked(Query::Auth(AuthQuery::UserAdd { name, password }))
-            },
+            begin: || asked(auth::user_add("ann", "x")),
             happen: |scene| {
                 scene.pass(Duration::from_secs(1));
                 scene.flush();
                 scene.reply(&Body::Auth(AuthReply::Done));
             },
             answer: Ok(()),
-            end: End::Event,
+            end: None,
         },
         State {
             waits_for: "its turn to read",
             begin: waits_for_its_turn_to_read,
             happen: |_| {},
             answer: Ok(()),
-            end: End::Event,
+            end: None,
         },
         State {
             waits_for: "the rest of a long read",
@@ -295,7 +259,7 @@ fn under_way() -> Vec<State> {
             },
             happen: |_| {},
             answer: Ok(()),
-            end: End::Event,
+            end: None,
         },
         State {
             waits_for: "memory for its answer",
@@ -305,7 +269,7 @@ fn under_way() -> Vec<State> {
                 scene.pass(memory::LOOK);
             },
             answer: Ok(()),
-            end: End::After(request, Rejection::NoAnswerMemory),
+            end: Some((request, Rejection::NoAnswerMemory)),
         },
     ]
 }
@@ -318,13 +282,8 @@ fn states() -> impl Iterator<Item = State> {
 fn assert_over(mut scene: Scene, state: &str) {
     scene.pass(Duration::from_secs(60));
     assert_eq!(scene.answers(), [], "{state}");
-    let edge = &scene.rig.edge;
-    let left = (
-        edge.calls.len(),
-        edge.calls.requests.reads(),
-        edge.calls.reads.len(),
-        edge.calls.cancelled().len(),
-    );
+    let calls = &scene.rig.edge.calls;
+    let left = (calls.len(), calls.requests.reads(), calls.reads.len(), calls.cancelled().len());
     assert_eq!(left, (0, 0, 0, 0), "{state}");
 }
 
@@ -353,7 +312,7 @@ fn a_cancelled_call_gets_no_answer_in_any_state() {
 #[test]
 fn a_call_ends_at_its_deadline_and_ignores_the_event_after_it() {
     for State { waits_for, begin, happen, end, .. } in states() {
-        let End::After(time, rejection) = end else { continue };
+        let Some((time, rejection)) = end else { continue };
         let mut scene = begin();
         scene.pass(time - memory::LOOK);
         assert_eq!(scene.answers(), [], "{waits_for}");

@@ -17,8 +17,7 @@ async fn open(pipes: &Pipes, one: &Rc<Peers>, first: &[u8]) -> Option<DuplexStre
 fn each_connection_of_a_member_that_ends_makes_room_for_one_more() {
     for ids in [&[1, 2][..], &[1, 2, 3]] {
         on_pipes(async |pipes| {
-            let one = peers(1, &Rc::default());
-            one.update(&pipes, members(ids));
+            let (one, _) = one_knowing(&pipes, members(ids));
             let options = LinkOptions::to(Some(MemberId(1)));
             let hello = Link::open(Role::Dialer, local(2), options).take_output();
             let most = ACCEPTED_EACH * (ids.len() - 1);
@@ -49,9 +48,8 @@ fn each_connection_of_a_member_that_ends_makes_room_for_one_more() {
 #[test]
 fn a_queue_has_its_full_capacity_again_after_a_write_and_after_a_lost_connection() {
     on_pipes(async |pipes| {
-        let one = peers(1, &Rc::default());
         let (mut first, mut second) = (lay_pipe(&pipes), lay_pipe(&pipes));
-        one.update(&pipes, members(&[1, 2]));
+        let (one, _) = one_knowing(&pipes, members(&[1, 2]));
         let zeros = bytes::Bytes::from(vec![0; QUEUE_BYTES_MAX]);
         let queued = || one.queues.borrow()[&TWO].messages.borrow().len();
         // A message weighs 128 bytes more than its data.

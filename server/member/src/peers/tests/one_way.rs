@@ -11,13 +11,6 @@ const UNDIALLABLE: [&str; 2] = ["http://refuses-later:1", "http://silent:1"];
 /// Longer than a member needs to give up dialling.
 const SETTLED: Duration = Duration::from_secs(8);
 
-/// Member 1, which knows member 2 at this URL.
-fn one_with(pipes: &Pipes, url: &str, complaints: &Rc<Complaints>) -> Rc<Peers> {
-    let one = peers(1, complaints);
-    one.update(pipes, two_at(url));
-    one
-}
-
 /// Lets member 1 serve a new connection. Returns the other end.
 fn accept(pipes: &Pipes, one: &Rc<Peers>) -> DuplexStream {
     let (near, far) = tokio::io::duplex(1 << 16);
@@ -25,18 +18,18 @@ fn accept(pipes: &Pipes, one: &Rc<Peers>) -> DuplexStream {
     near
 }
 
-/// Member 2, whose first dial arrives at `stream`.
+/// Member 2, whose first dial arrives at `end`, and the runtime for its further dials.
 fn two_with(
     pipes: &Pipes,
     url: &str,
-    stream: DuplexStream,
-    complaints: &Rc<Complaints>,
-) -> Rc<Peers> {
-    let own = Pipes { ready: Rc::new(RefCell::new([stream].into())), ..pipes.clone() };
-    let two = peers(2, complaints);
+    end: DuplexStream,
+    log: &Rc<Complaints>,
+) -> (Rc<Peers>, Pipes) {
+    let own = Pipes { ready: Rc::new(RefCell::new([end].into())), ..pipes.clone() };
+    let two = peers(2, log);
     two.local.borrow_mut().urls = vec![url.to_owned()];
     two.update(&own, members(&[1, 2]));
-    two
+    (two, own)
 }
 
 fn listed_urls(one: &Peers) -> Vec<String> {
@@ -106,9 +99,8 @@ impl Process {
 fn one_connection_carries_large_messages_both_ways_and_both_logs_name_the_direction() {
     for url in UNDIALLABLE {
         on_pipes(async |pipes| {
-            let (of_one, of_two) = (Rc::default(), Rc::default());
-            let one = one_with(&pipes, url, &of_one);
-            let two = two_with(&pipes, url, accept(&pipes, &one), &of_two);
+            let ((one, of_one), of_two) = (one_knowing(&pipes, two_at(url)), Rc::default());
+            let (two, _) = two_with(&pipes, url, accept(&pipes, &one), &of_two);
             pipes.sleep(SETTLED).await;
             one.send(TWO, chunk(4 << 20));
             two.send(ONE, chunk(4 << 20));
@@ -137,8 +129,7 @@ fn a_caller_that_must_get_no_messages_is_logged_with_the_reason() {
         ("https://nowhere:1", Some(false), "lacks TLS"),
     ] {
         on_pipes(async |pipes| {
-            let complaints = Rc::default();
-            let one = one_with(&pipes, url, &complaints);
+            let (one, complaints) = one_knowing(&pipes, two_at(url));
             let caller = Process::call(&pipes, &one, 2, may_be_clone);
             pipes.sleep(SETTLED).await;
             assert!(!caller.gets_messages(&pipes, &one).await && seen(&one).is_empty());
@@ -152,8 +143,8 @@ fn a_caller_that_must_get_no_messages_is_logged_with_the_reason() {
 #[test]
 fn a_caller_with_an_unlisted_url_gets_messages_only_after_a_member_update() {
     on_pipes(async |pipes| {
-        let (complaints, urls) = (Rc::default(), vec!["http://nowhere:1".to_owned()]);
-        let one = one_with(&pipes, UNDIALLABLE[0], &complaints);
+        let urls = vec!["http://nowhere:1".to_owned()];
+        let (one, complaints) = one_knowing(&pipes, two_at(UNDIALLABLE[0]));
         let caller = Process::call_as(&pipes, &one, 2, urls.clone(), Some(false));
         pipes.sleep(SETTLED).await;
         assert!(!caller.gets_messages(&pipes, &one).await);
@@ -168,7 +159,7 @@ fn a_caller_with_an_unlisted_url_gets_messages_only_after_a_member_update() {
 #[test]
 fn a_second_process_is_refused_beside_an_original_that_cannot_be_dialled() {
     on_pipes(async |pipes| {
-        let one = one_with(&pipes, UNDIALLABLE[1], &Rc::default());
+        let (one, _) = one_knowing(&pipes, two_at(UNDIALLABLE[1]));
         let doubtful = Process::call(&pipes, &one, 30, Some(true));
         pipes.sleep(RETRY).await;
         let original = Process::call(&pipes, &one, 2, Some(false));
@@ -187,7 +178,7 @@ fn a_second_process_is_refused_beside_an_original_that_cannot_be_dialled() {
 fn a_clone_that_calls_first_gives_way_to_an_original_that_answers_a_dial_late() {
     on_pipes(async |pipes| {
         let far = lay_pipe(&pipes);
-        let one = one_with(&pipes, "http://other:2380", &Rc::default());
+        let (one, _) = one_knowing(&pipes, two_at("http://other:2380"));
         let clone = Process::call(&pipes, &one, 20, Some(false));
         pipes.sleep(SILENCE / 2).await;
         assert!(!clone.gets_messages(&pipes, &one).await);
@@ -202,7 +193,7 @@ fn a_clone_that_calls_first_gives_way_to_an_original_that_answers_a_dial_late() 
 fn a_caller_counts_as_ended_only_if_it_closes_its_connection_and_does_not_redial() {
     for url in UNDIALLABLE {
         on_pipes(async |pipes| {
-            let one = one_with(&pipes, url, &Rc::default());
+            let (one, _) = one_knowing(&pipes, two_at(url));
             let first = Process::call(&pipes, &one, 2, Some(false));
             pipes.sleep(SETTLED).await;
             first.task.abort();
@@ -220,11 +211,8 @@ fn a_caller_counts_as_ended_only_if_it_closes_its_connection_and_does_not_redial
 
             let standing = one.admission.borrow().standing();
             let own = LocalPeer { urls: listed_urls(&one), ..local(2) };
-            let mut link = Link::open(
-                Role::Dialer,
-                own,
-                LinkOptions { standing, ..LinkOptions::to(Some(ONE)) },
-            );
+            let options = LinkOptions { standing, ..LinkOptions::to(Some(ONE)) };
+            let mut link = Link::open(Role::Dialer, own, options);
             let mut silent = accept(&pipes, &one);
             silent.write_all(&link.take_output()).await.expect("it listens");
             pipes.sleep(SETTLED * 2).await;
@@ -236,12 +224,10 @@ fn a_caller_counts_as_ended_only_if_it_closes_its_connection_and_does_not_redial
 #[test]
 fn a_removed_peer_loses_the_connection_that_carries_both_directions() {
     on_pipes(async |pipes| {
-        let one = one_with(&pipes, UNDIALLABLE[0], &Rc::default());
+        let (one, _) = one_knowing(&pipes, two_at(UNDIALLABLE[0]));
         let caller = Process::call(&pipes, &one, 2, Some(false));
         pipes.sleep(SETTLED).await;
-        let mut known = members(&[1]);
-        known.removed.insert(TWO);
-        one.update(&pipes, known);
+        one.update(&pipes, two_removed());
         pipes.sleep(SETTLED).await;
         assert_eq!(seen(&one), ["connected", "disconnected"]);
         assert!(caller.task.is_finished());
@@ -251,13 +237,8 @@ fn a_removed_peer_loses_the_connection_that_carries_both_directions() {
 #[test]
 fn a_process_that_may_be_a_clone_takes_no_further_message_and_tells_its_peer() {
     on_pipes(async |pipes| {
-        let (url, complaints) = (UNDIALLABLE[0], Rc::default());
-        let one = one_with(&pipes, url, &complaints);
-        let own = Pipes { ready: Rc::default(), ..pipes.clone() };
-        own.ready.borrow_mut().push_back(accept(&pipes, &one));
-        let two = peers(2, &Rc::default());
-        two.local.borrow_mut().urls = vec![url.to_owned()];
-        two.update(&own, members(&[1, 2]));
+        let (one, complaints) = one_knowing(&pipes, two_at(UNDIALLABLE[0]));
+        let (two, own) = two_with(&pipes, UNDIALLABLE[0], accept(&pipes, &one), &Rc::default());
         for is_in_doubt in [true, false] {
             pipes.sleep(SETTLED).await;
             assert_eq!(one.is_connected(TWO), is_in_doubt);

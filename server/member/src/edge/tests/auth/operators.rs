@@ -52,7 +52,9 @@ fn calls_of_operators_need_either_root_or_any_logged_in_user() {
 #[test]
 fn only_root_can_log_in_at_a_fenced_member_and_its_token_ends_with_the_fence() {
     let fenced = Status { fence: Some(Finding::Misplaced), ..Status::default() };
-    for options in [AuthOptions::default(), hmac(Duration::from_secs(300))] {
+    for options in
+        [AuthOptions::default(), signed("HS256", "shared", Some(Duration::from_secs(300)))]
+    {
         let mut rig = Rig::populated(options);
         let (bob, entries) = (rig.log_in("bob", "b").expect("it is right"), rig.index);
         rig.edge.turned(fenced, &[]);
