@@ -113,10 +113,8 @@ fn each_range_option_is_decoded_into_its_own_field() {
 fn range_end_has_three_forms() {
     let end = |range_end: &'static str| {
         let sent = pb::RangeRequest { range_end: range_end.into(), ..range("k") };
-        match query(Method::Range, &sent) {
-            Ok(Query::Range(found)) => found.keys.end,
-            other => panic!("{other:?}"),
-        }
+        let Ok(Query::Range(found)) = query(Method::Range, &sent) else { panic!("it is valid") };
+        found.keys.end
     };
     assert_eq!(end(""), RangeEnd::Single);
     assert_eq!(end("\0"), RangeEnd::Open);
@@ -161,10 +159,7 @@ fn empty_keys_are_refused_everywhere_but_in_a_watch() {
 fn the_size_is_checked_last_and_only_for_replicated_requests() {
     let limits = WireLimits { request_bytes_max: 1000, ..WireLimits::default() };
     let of = |method, message: Bytes| decode_query(method, &message, &limits);
-    let put_of = |len: usize| {
-        let put = pb::PutRequest { key: "k".into(), value: vec![0; len].into(), ..put("") };
-        bytes(&put)
-    };
+    let put_of = |len: usize| bytes(&pb::PutRequest { value: vec![0; len].into(), ..put("k") });
     assert_eq!(put_of(976).len(), 982);
     assert!(of(Method::Put, put_of(976)).is_ok());
     assert_eq!(of(Method::Put, put_of(977)), refused(Rejection::RequestTooLarge));

@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, WriteHalf
 use super::world::*;
 
 async fn raw(bytes: Bytes) -> (i32, String) {
-    let (_world, mut sender) = connected().await;
+    let (_world, mut sender) = connected_with(|_| {}).await;
     let (response, mut send) = open(&mut sender, PUT, &[("grpc-encoding", "gzip")]);
     send.send_data(bytes, true).expect("the stream is open");
     let answer = answer(response).await;
@@ -75,13 +75,8 @@ fn garbage_ends_only_its_connection() {
 #[test]
 fn arbitrary_frames_do_no_harm() {
     run(async {
-        let mut x = 0x9E37_79B9_7F4A_7C15u64;
-        let mut random = move |below: u64| {
-            x ^= x << 13;
-            x ^= x >> 7;
-            x ^= x << 17;
-            x % below
-        };
+        let mut rng = holdfast_core::support::rng::Rng::new(1);
+        let mut random = |below| rng.below(below);
         for _ in 0..300 {
             let (world, mut io) = start(|_| {});
             let mut bytes = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0".to_vec();
@@ -157,14 +152,11 @@ fn a_client_that_asks_and_never_reads_is_stopped() {
             run_until_idle().await;
         }
         let script = world.script.borrow();
-        let bytes: usize = script
-            .events
-            .iter()
-            .map(|event| match event {
-                FromClient::Message { message, .. } => message.len(),
-                _ => 0,
-            })
-            .sum();
+        let length = |event: &FromClient| match event {
+            FromClient::Message { message, .. } => message.len(),
+            _ => 0,
+        };
+        let bytes: usize = script.events.iter().map(length).sum();
         assert!(bytes >= 1 << 20, "{bytes} bytes: the stream was read until it was full");
         assert!(bytes < 2 << 20, "{bytes} bytes were read for a client that reads nothing");
         assert_eq!(script.cancelled(), 0, "it is stopped, not ended");

@@ -94,10 +94,9 @@ async fn follow(mut sender: SendRequest<Bytes>, number: usize, plan: Plan) {
     let metadata = metadata(number);
     let mut headers: Vec<(&str, &str)> =
         metadata.iter().map(|(name, value)| (&name[..], &value[..])).collect();
-    let put = "/etcdserverpb.KV/Put";
     match plan {
         Plan::Echo(size) => {
-            let answer = unary(&mut sender, put, &headers, &message(size)).await;
+            let answer = unary(&mut sender, PUT, &headers, &message(size)).await;
             assert_eq!((answer.code, answer.body), (0, framed(&message(size)).to_vec()));
         }
         Plan::Fail => {
@@ -110,13 +109,12 @@ async fn follow(mut sender: SendRequest<Bytes>, number: usize, plan: Plan) {
         }
         Plan::Late => {
             headers.push(("grpc-timeout", "1S"));
-            let answer = unary(&mut sender, "/etcdserverpb.KV/Range", &headers, b"x").await;
+            let answer = unary(&mut sender, RANGE, &headers, b"x").await;
             assert_eq!(answer.code, Code::DeadlineExceeded as i32);
         }
         Plan::Talk(sizes) => talk(&mut sender, &headers, &sizes).await,
         Plan::GiveUp => {
-            let path = "/etcdserverpb.Lease/LeaseKeepAlive";
-            let (response, mut send) = open(&mut sender, path, &headers);
+            let (response, mut send) = open(&mut sender, KEEP_ALIVE, &headers);
             send.send_data(framed(b"x"), false).expect("the stream is open");
             let mut recv = response.await.expect("the head comes").into_body();
             next_data(&mut recv).await.expect("the echo comes");
@@ -126,7 +124,7 @@ async fn follow(mut sender: SendRequest<Bytes>, number: usize, plan: Plan) {
 }
 
 async fn talk(sender: &mut SendRequest<Bytes>, headers: &[(&str, &str)], sizes: &[usize]) {
-    let (response, mut send) = open(sender, "/etcdserverpb.Lease/LeaseKeepAlive", headers);
+    let (response, mut send) = open(sender, KEEP_ALIVE, headers);
     let mut expected = Vec::new();
     for size in sizes {
         send.send_data(framed(&message(*size)), false).expect("the stream is open");
@@ -148,13 +146,8 @@ proptest! {
         run(async move {
             let (world, io) = start_wide(client.pipe, |_| {});
             let sender = connect(&client, io).await;
-            let calls: Vec<_> = plans
-                .into_iter()
-                .enumerate()
-                .map(|(number, plan)| {
-                    tokio::task::spawn_local(follow(sender.clone(), number, plan))
-                })
-                .collect();
+            let begin = |(number, plan)| tokio::task::spawn_local(follow(sender.clone(), number, plan));
+            let calls: Vec<_> = plans.into_iter().enumerate().map(begin).collect();
             for call in calls {
                 call.await.expect("the call comes out as planned");
             }

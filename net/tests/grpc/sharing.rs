@@ -62,8 +62,9 @@ impl Keeper {
     }
 }
 
-fn keeper() -> Rc<RefCell<Keeper>> {
-    keeper_below(&Ceiling::default())
+/// Runs a test with a keeper that has no memory ceiling.
+fn run_kept(test: impl AsyncFnOnce(Rc<RefCell<Keeper>>)) {
+    run(async { test(keeper_below(&Ceiling::default())).await });
 }
 
 fn keeper_below(ceiling: &Ceiling) -> Rc<RefCell<Keeper>> {
@@ -73,15 +74,16 @@ fn keeper_below(ceiling: &Ceiling) -> Rc<RefCell<Keeper>> {
 }
 
 async fn connect(keeper: &Rc<RefCell<Keeper>>) -> SendRequest<Bytes> {
-    let (ours, theirs) = tokio::io::duplex(256 << 10);
-    serve_on(keeper, theirs);
-    client(ours).await
+    client(serve_on(keeper, 256 << 10)).await
 }
 
-fn serve_on(keeper: &Rc<RefCell<Keeper>>, socket: tokio::io::DuplexStream) {
+/// Serves a connection that buffers at most `pipe` bytes. Returns the client's end.
+fn serve_on(keeper: &Rc<RefCell<Keeper>>, pipe: usize) -> tokio::io::DuplexStream {
+    let (ours, socket) = tokio::io::duplex(pipe);
     let options = GrpcOptions::new(Rc::new(Clock(tokio::time::Instant::now())));
     let streams = keeper.borrow().streams.clone();
     tokio::task::spawn_local(serve(socket, Bytes::new(), keeper.clone(), streams, options));
+    ours
 }
 
 /// Lets all tasks run until they wait. The clock of these tests only advances then.
@@ -102,10 +104,15 @@ async fn serve_all(keeper: &Rc<RefCell<Keeper>>, mut count: usize) -> usize {
     most
 }
 
+async fn assert_codes(responses: Vec<h2::client::ResponseFuture>, code: i32) {
+    for response in responses {
+        assert_eq!(answer(response).await.code, code);
+    }
+}
+
 #[test]
 fn large_requests_wait_in_their_clients_and_others_overtake_them() {
-    run(async {
-        let keeper = keeper();
+    run_kept(async |keeper| {
         let mut sender = connect(&keeper).await;
         let large = vec![7; 600_000];
         let mut responses: Vec<_> = (0..20).map(|_| ask(&mut sender, PUT, &[], &large)).collect();
@@ -118,17 +125,14 @@ fn large_requests_wait_in_their_clients_and_others_overtake_them() {
         rest().await;
         assert!(keeper.borrow().sizes().contains(&100_000), "it has a flow of its own");
         assert_eq!(serve_all(&keeper, 19).await, 3);
-        for response in responses {
-            assert_eq!(answer(response).await.code, 0);
-        }
+        assert_codes(responses, 0).await;
         assert!(keeper.borrow().streams.delays().large_requests >= 18);
     });
 }
 
 #[test]
 fn a_write_returns_its_memory_grant_when_its_long_answer_begins() {
-    run(async {
-        let keeper = keeper();
+    run_kept(async |keeper| {
         let mut sender = connect(&keeper).await;
         let _unread: Vec<_> = (0..4).map(|_| ask(&mut sender, PUT, &[], &[7; 600_000])).collect();
         for _ in 0..2 {
@@ -145,8 +149,7 @@ fn a_write_returns_its_memory_grant_when_its_long_answer_begins() {
 
 #[test]
 fn a_client_that_stalls_or_leaves_loses_its_memory_grants() {
-    run(async {
-        let keeper = keeper();
+    run_kept(async |keeper| {
         let message = framed(&vec![7; 1_500_000]);
         for leaves in [false, true] {
             let (mut slow, mut other) = (connect(&keeper).await, connect(&keeper).await);
@@ -174,8 +177,7 @@ fn a_client_that_stalls_or_leaves_loses_its_memory_grants() {
 
 #[test]
 fn a_client_that_stalls_in_many_requests_leaves_most_memory_grants_to_others() {
-    run(async {
-        let keeper = keeper();
+    run_kept(async |keeper| {
         let message = framed(&vec![7; 300_000]);
         let (mut slow, mut other) = (connect(&keeper).await, connect(&keeper).await);
         let mut stalled: Vec<_> = (0..20).map(|_| open(&mut slow, PUT, &[])).collect();
@@ -193,8 +195,7 @@ fn a_client_that_stalls_in_many_requests_leaves_most_memory_grants_to_others() {
 
 #[test]
 fn cancelled_large_requests_do_not_use_up_the_fair_share_of_their_connection() {
-    run(async {
-        let keeper = keeper();
+    run_kept(async |keeper| {
         let (mut flood, mut impatient) = (connect(&keeper).await, connect(&keeper).await);
         let large = vec![7; 100_000];
         let _flood: Vec<_> = (0..200).map(|_| ask(&mut flood, PUT, &[], &large)).collect();
@@ -218,14 +219,11 @@ fn cancelled_large_requests_do_not_use_up_the_fair_share_of_their_connection() {
 
 #[test]
 fn a_watch_goes_on_beside_a_long_answer_of_its_connection() {
-    run(async {
-        let keeper = keeper();
-        let (ours, theirs) = tokio::io::duplex(64 << 10);
-        serve_on(&keeper, theirs);
+    run_kept(async |keeper| {
+        let ours = serve_on(&keeper, 64 << 10);
         let mut windows = h2::client::Builder::new();
         windows.initial_window_size(1 << 30).initial_connection_window_size(1 << 20);
-        let (mut sender, connection) = windows.handshake(ours).await.expect("it is HTTP/2");
-        tokio::task::spawn_local(connection);
+        let mut sender = client_with(&windows, ours).await;
         let list = ask(&mut sender, PUT, &[], b"list");
         rest().await;
         let (stream, _) = keeper.borrow_mut().puts.pop_front().expect("it has arrived");
@@ -255,8 +253,7 @@ fn a_watch_goes_on_beside_a_long_answer_of_its_connection() {
 
 #[test]
 fn a_connection_is_read_however_many_of_its_writes_wait() {
-    run(async {
-        let keeper = keeper();
+    run_kept(async |keeper| {
         let mut flood = connect(&keeper).await;
         let value = vec![7; 15_000];
         let _puts: Vec<_> = (0..500).map(|_| ask(&mut flood, PUT, &[], &value)).collect();
@@ -268,8 +265,7 @@ fn a_connection_is_read_however_many_of_its_writes_wait() {
 
 #[test]
 fn writes_that_fit_their_window_are_held_back_when_the_pool_is_full() {
-    run(async {
-        let keeper = keeper();
+    run_kept(async |keeper| {
         let mut flood = connect(&keeper).await;
         let value = vec![7; 50_000];
         let _puts: Vec<_> = (0..500).map(|_| ask(&mut flood, PUT, &[], &value)).collect();
@@ -283,8 +279,7 @@ fn writes_that_fit_their_window_are_held_back_when_the_pool_is_full() {
 
 #[test]
 fn a_connection_whose_calls_are_refused_pauses_and_others_do_not() {
-    run(async {
-        let keeper = keeper();
+    run_kept(async |keeper| {
         let (mut flood, mut quiet) = (connect(&keeper).await, connect(&keeper).await);
         let _puts: Vec<_> = (0..1_000).map(|_| ask(&mut flood, PUT, &[], b"flood")).collect();
         rest().await;
@@ -304,8 +299,7 @@ fn a_connection_whose_calls_are_refused_pauses_and_others_do_not() {
 /// behind the refused calls.
 #[test]
 fn a_connection_that_has_granted_a_lease_pauses_for_a_shorter_time() {
-    run(async {
-        let keeper = keeper();
+    run_kept(async |keeper| {
         let (mut plain, mut holder) = (connect(&keeper).await, connect(&keeper).await);
         let mut calls = vec![ask(&mut holder, "/etcdserverpb.Lease/LeaseGrant", &[], b"")];
         for sender in [&mut plain, &mut holder] {
@@ -328,7 +322,7 @@ fn a_connection_that_has_granted_a_lease_pauses_for_a_shorter_time() {
 fn twenty_thousand_calls_may_be_cancelled_at_once() {
     run(async {
         for (before, after, are_answered) in [(1, 1_000, false), (1_000, 1, false), (1, 1, true)] {
-            let keeper = keeper();
+            let keeper = keeper_below(&Ceiling::default());
             let mut sender = connect(&keeper).await;
             rest().await;
             tokio::time::sleep(Duration::from_millis(before)).await;
@@ -352,8 +346,7 @@ fn twenty_thousand_calls_may_be_cancelled_at_once() {
 
 #[test]
 fn watches_that_nobody_reads_share_one_pool_and_go_on_when_they_are_read() {
-    run(async {
-        let keeper = keeper();
+    run_kept(async |keeper| {
         let mut watches = Vec::new();
         for _ in 0..50 {
             let mut sender = connect(&keeper).await;
@@ -389,9 +382,7 @@ fn thousands_of_large_requests_get_narrow_windows_and_wait_in_their_client() {
         assert!(ceiling.used() < 16 << 20, "{} bytes", ceiling.used());
         responses.push(ask(&mut sender, PUT, &[], &large[..5_000]));
         serve_all(&keeper, 1001).await;
-        for response in responses {
-            assert_eq!(answer(response).await.code, 0);
-        }
+        assert_codes(responses, 0).await;
         let response = ask(&mut sender, PUT, &[], &large[..60_000]);
         assert_eq!((serve_all(&keeper, 1).await, answer(response).await.code), (1, 0));
         assert_eq!(ceiling.used(), 0);
@@ -443,15 +434,12 @@ fn watches_behind_a_full_socket_are_reset_only_above_the_memory_ceiling() {
         for (bytes, stalled) in [(usize::MAX, 0), (128 << 10, 100)] {
             let ceiling = Ceiling::new(bytes);
             let keeper = keeper_below(&ceiling);
-            let (ours, theirs) = tokio::io::duplex(64 << 10);
-            serve_on(&keeper, theirs);
+            let ours = serve_on(&keeper, 64 << 10);
             let mut client = h2::client::Builder::new();
             client.initial_window_size(1 << 30).initial_connection_window_size(1 << 30);
             let (_unread, writer) = tokio::io::split(ours);
             let (_silent, never_readable) = tokio::io::duplex(1);
-            let deaf = client.handshake(tokio::io::join(never_readable, writer));
-            let (mut sender, connection) = deaf.await.expect("it only writes");
-            tokio::task::spawn_local(connection);
+            let mut sender = client_with(&client, tokio::io::join(never_readable, writer)).await;
             let _watches: Vec<_> = (0..100).map(|_| open(&mut sender, WATCH, &[])).collect();
             tokio::time::sleep(Duration::from_secs(25)).await;
             assert_eq!(keeper.borrow().streams.delays().stalled, stalled);
@@ -468,15 +456,11 @@ fn a_client_that_repeats_refused_calls_is_slowed_down_and_keeps_its_connection()
         rest().await;
         for _ in 0..300 {
             let refused: Vec<_> = (0..100).map(|_| ask(&mut sender, PUT, &[], b"more")).collect();
-            for response in refused {
-                assert_eq!(answer(response).await.code, 2);
-            }
+            assert_codes(refused, 2).await;
         }
         assert!(keeper.borrow().streams.delays().backlogs > 0);
         keeper.borrow_mut().release();
-        for response in kept {
-            assert_eq!(answer(response).await.code, 0);
-        }
+        assert_codes(kept, 0).await;
     });
 }
 
@@ -488,8 +472,7 @@ fn unfinished_header_blocks_count_against_the_memory_ceiling() {
         let frame = |kind: u8| [&[0, 0x40, 0, kind, 0, 0, 0, 0, 1][..], &[0; 0x4000]].concat();
         let (settings, headers, continuation) = ([0, 0, 0, 4, 0, 0, 0, 0, 0], frame(1), frame(9));
         for _ in 0..100 {
-            let (mut ours, theirs) = tokio::io::duplex(256 << 10);
-            serve_on(&keeper, theirs);
+            let mut ours = serve_on(&keeper, 256 << 10);
             let first = [&holdfast_net::sniff::PREFACE[..], &settings, &headers].concat();
             for bytes in std::iter::once(&first).chain([&continuation; 7]) {
                 // Write errors are ignored, because the server ends some of these connections.

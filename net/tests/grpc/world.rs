@@ -9,7 +9,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use h2::client::{ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
 use holdfast_core::time::Instant;
@@ -165,9 +165,20 @@ pub(super) fn start_on(
     World { script, streams, server }
 }
 
+/// An HTTP/2 client with these settings. The tests check the end of its connection at the server.
+pub(super) async fn client_with(
+    settings: &h2::client::Builder,
+    io: impl AsyncRead + AsyncWrite + Unpin + 'static,
+) -> SendRequest<Bytes> {
+    let (sender, connection) = settings.handshake(io).await.expect("the server speaks HTTP/2");
+    tokio::task::spawn_local(connection);
+    sender
+}
+
 /// An HTTP/2 client on the other end.
 pub(super) async fn client(io: DuplexStream) -> SendRequest<Bytes> {
-    let (sender, connection) = h2::client::Builder::new()
+    let mut settings = h2::client::Builder::new();
+    settings
         .initial_max_send_streams(1000)
         // The client must remember the streams that it has reset, or it would not ignore the
         // answers that were still in flight.
@@ -175,23 +186,11 @@ pub(super) async fn client(io: DuplexStream) -> SendRequest<Bytes> {
         .reset_stream_duration(Duration::from_secs(3600))
         // This is larger than a stream's window, so that one slow stream does not use up the
         // connection's window.
-        .initial_connection_window_size(1 << 20)
-        .handshake(io)
-        .await
-        .expect("the server speaks HTTP/2");
-    tokio::task::spawn_local(async move {
-        // The tests check the end of the connection on the server's side.
-        let _ = connection.await;
-    });
-    sender.ready().await.expect("the connection is open")
+        .initial_connection_window_size(1 << 20);
+    client_with(&settings, io).await.ready().await.expect("the connection is open")
 }
 
-/// A server with default options, and a connected client.
-pub(super) async fn connected() -> (World, SendRequest<Bytes>) {
-    connected_with(|_| {}).await
-}
-
-/// Like [`connected`], with other options.
+/// A server with changed options, and a connected client.
 pub(super) async fn connected_with(
     change: impl FnOnce(&mut GrpcOptions),
 ) -> (World, SendRequest<Bytes>) {
@@ -199,23 +198,15 @@ pub(super) async fn connected_with(
     (world, client(io).await)
 }
 
-/// Like [`connected`], but the client's window has no room for answers.
+/// Like [`connected_with`], but the client's window has no room for answers.
 pub(super) async fn connected_without_room() -> (World, SendRequest<Bytes>) {
     let (world, io) = start(|_| {});
-    let mut builder = h2::client::Builder::new();
-    let handshake = builder.initial_window_size(0).handshake(io).await;
-    let (sender, connection) = handshake.expect("the server speaks HTTP/2");
-    tokio::task::spawn_local(connection);
-    (world, sender)
+    (world, client_with(h2::client::Builder::new().initial_window_size(0), io).await)
 }
 
 /// Adds gRPC's prefix to a message.
 pub(super) fn framed(message: &[u8]) -> Bytes {
-    let mut out = BytesMut::new();
-    out.put_u8(0);
-    out.put_u32(message.len() as u32);
-    out.put_slice(message);
-    out.freeze()
+    [&[0], &(message.len() as u32).to_be_bytes()[..], message].concat().into()
 }
 
 pub(super) fn request(path: &str, headers: &[(&str, &str)]) -> Request<()> {
@@ -310,10 +301,10 @@ pub(super) fn run(test: impl Future<Output = ()>) {
     });
 }
 
-/// Runs a test that starts from [`connected`].
+/// Runs a test with a server with default options, and a connected client.
 pub(super) fn run_connected(test: impl AsyncFnOnce(World, SendRequest<Bytes>)) {
     run(async {
-        let (world, sender) = connected().await;
+        let (world, sender) = connected_with(|_| {}).await;
         test(world, sender).await;
     });
 }

@@ -49,13 +49,26 @@ impl Folder {
         fs::write(self.path().join(name), text).expect("is written");
     }
 
+    /// Writes `a.crt`, `a.key` and `ca.crt`.
+    fn write_all(&self, texts: [impl AsRef<[u8]>; 3]) {
+        for (name, text) in ["a.crt", "a.key", "ca.crt"].into_iter().zip(texts) {
+            self.write(name, text);
+        }
+    }
+
+    /// Writes a new `a.crt` with this serial number, and its key.
+    fn renew(&self, authority: &Authority, serial: u64) {
+        let (certificate, key) = authority.make("a", &["a"], serial);
+        self.write("a.crt", certificate);
+        self.write("a.key", key);
+    }
+
     fn options(&self) -> TlsOptions {
-        let path = |name: &str| self.path().join(name);
         TlsOptions {
             side: Side::Clients,
-            own: Some(KeyFiles { certificate: path("a.crt"), key: path("a.key") }),
+            own: self.key_files("a"),
             outgoing: None,
-            trusted_ca: Some(path("ca.crt")),
+            trusted_ca: Some(self.path().join("ca.crt")),
             revoked: None,
             cert_auth: true,
             allowed: Allowed::All,
@@ -64,6 +77,12 @@ impl Folder {
             validity_years: 1,
             protocol: Protocol::default(),
         }
+    }
+
+    /// The files `NAME.crt` and `NAME.key`.
+    fn key_files(&self, name: &str) -> Option<KeyFiles> {
+        let path = |kind| self.path().join(format!("{name}.{kind}"));
+        Some(KeyFiles { certificate: path("crt"), key: path("key") })
     }
 
     fn open(&self, options: TlsOptions) -> Result<Arc<Credentials>, String> {
@@ -83,9 +102,7 @@ fn counts(credentials: &Credentials) -> (u64, u64, bool) {
 
 #[test]
 fn a_rotation_takes_effect_when_certificate_and_key_are_complete() {
-    let (folder, authority) = (Folder::new("rotation"), Authority::new("ca"));
-    authority.write(&folder.path().join("ca.crt"));
-    let old = authority.issue(folder.path(), "a", &["a"]);
+    let (folder, authority) = Folder::issued("rotation");
     let (new, new_key) = authority.make("a", &["a"], 8);
     let credentials = folder.open(folder.options()).expect("the files are good");
     assert_eq!((serial(&credentials), counts(&credentials)), (vec![1], (0, 0, false)));
@@ -100,7 +117,7 @@ fn a_rotation_takes_effect_when_certificate_and_key_are_complete() {
     // Trusted certificates are reloaded, too. A certificate stays in use when its file is removed.
     folder.write("ca.crt", &Authority::new("next").certificate);
     assert_eq!((serial(&credentials), counts(&credentials)), (vec![8], (2, 2, false)));
-    fs::remove_file(&old.key).expect("it was there");
+    fs::remove_file(folder.path().join("a.key")).expect("it was there");
     assert_eq!((serial(&credentials), counts(&credentials)), (vec![8], (2, 3, true)));
     assert!(credentials.accepted(&[]).is_ok());
 }
@@ -110,9 +127,7 @@ fn a_rotation_takes_effect_when_certificate_and_key_are_complete() {
 fn files_are_read_again_after_a_transient_error() {
     let (folder, authority) = Folder::issued("passing");
     let credentials = folder.open(folder.options()).expect("the files are good");
-    let (new, new_key) = authority.make("a", &["a"], 8);
-    folder.write("a.crt", new);
-    folder.write("a.key", new_key);
+    folder.renew(&authority, 8);
     let stamps = || files::stamps(&credentials.options);
     while stamps().iter().any(Stamp::is_fresh) {
         std::thread::sleep(Duration::from_millis(50));
@@ -170,9 +185,7 @@ fn keys_may_use_the_curve_p521() {
     let [of_etcd, signed] = [include_str!("tests/p521/etcd.pem"), include_str!("tests/p521/a.pem")];
     let authority = include_str!("tests/p521/ca.pem");
     for (shown, trusted, host) in [(of_etcd, of_etcd, "127.0.0.1"), (signed, authority, "a")] {
-        for (name, text) in [("a.crt", shown), ("a.key", shown), ("ca.crt", trusted)] {
-            folder.write(name, text);
-        }
+        folder.write_all([shown, shown, trusted]);
         for version in ["TLS1.2", "TLS1.3"] {
             let protocol = Protocol::parse(version, version, "", &mut Vec::new());
             let protocol = protocol.expect("a version");
@@ -191,13 +204,8 @@ fn keys_may_use_the_curve_p521() {
 fn a_forged_signature_of_the_curve_p521_is_refused() {
     let folder = Folder::new("forged-p521");
     // The certificate was signed by another authority with the name of the trusted one.
-    for (name, text) in [
-        ("a.crt", include_str!("tests/p521/a.pem")),
-        ("a.key", include_str!("tests/p521/a.pem")),
-        ("ca.crt", include_str!("tests/p521/other.pem")),
-    ] {
-        folder.write(name, text);
-    }
+    let shown = include_str!("tests/p521/a.pem");
+    folder.write_all([shown, shown, include_str!("tests/p521/other.pem")]);
     let options = TlsOptions { side: Side::Peers, ..folder.options() };
     let a = folder.open(options).expect("the files are good");
     let error = shake(&a, &a, "a").expect_err("the signature is another's");
@@ -206,9 +214,7 @@ fn a_forged_signature_of_the_curve_p521_is_refused() {
 
 #[test]
 fn all_lists_of_revoked_certificates_in_a_file_count() {
-    let (folder, authority) = (Folder::new("lists"), Authority::new("ca"));
-    authority.write(&folder.path().join("ca.crt"));
-    let files = authority.issue(folder.path(), "a", &["a"]);
+    let (folder, authority) = Folder::issued("lists");
     let peers = TlsOptions { side: Side::Peers, ..folder.options() };
     let options = TlsOptions { revoked: Some(folder.path().join("list.crl")), ..peers };
     let lists = [5, 6].map(|serial| authority.revoke(serial));
@@ -217,9 +223,7 @@ fn all_lists_of_revoked_certificates_in_a_file_count() {
     assert!(error.contains("other bytes follow the list"), "{error}");
     folder.write("list.crl", lists.map(|list| in_pem("X509 CRL", &list)).concat());
     for (serial, is_revoked) in [(5, true), (6, true), (7, false)] {
-        let (certificate, key) = authority.make("a", &["a"], serial);
-        fs::write(&files.certificate, certificate).expect("is written");
-        fs::write(&files.key, key).expect("is written");
+        folder.renew(&authority, serial);
         let a = folder.open(options.clone()).expect("the files are good");
         assert_eq!(shake(&a, &a, "a").is_err(), is_revoked, "{serial}");
     }
@@ -229,9 +233,7 @@ fn all_lists_of_revoked_certificates_in_a_file_count() {
 #[test]
 fn a_trusted_certificate_can_be_presented_only_for_its_key_usages() {
     let (folder, authority) = Folder::issued("purposes");
-    let files = authority.issue(folder.path(), "own", &["own"]);
     let peers = TlsOptions { side: Side::Peers, ..folder.options() };
-    let own = Some(KeyFiles { certificate: files.certificate, key: files.key });
     for (usages, for_servers, for_clients) in [
         (vec![], true, true),
         (vec![ExtendedKeyUsagePurpose::Any], true, true),
@@ -247,7 +249,7 @@ fn a_trusted_certificate_can_be_presented_only_for_its_key_usages() {
         folder.write("own.key", key.serialize_pem());
         folder.write("ca.crt", [&authority.certificate[..], &certificate].concat());
         let signed = folder.open(peers.clone()).expect("the files are good");
-        let own = TlsOptions { own: own.clone(), ..peers.clone() };
+        let own = TlsOptions { own: folder.key_files("own"), ..peers.clone() };
         let own = folder.open(own).expect("the files are good");
         assert_eq!(shake(&signed, &own, "own").is_ok(), for_servers, "{usages:?}");
         assert_eq!(shake(&own, &signed, "a").is_ok(), for_clients, "{usages:?}");
@@ -263,16 +265,15 @@ fn a_certificate_signed_by_a_trusted_non_authority_is_refused() {
     let forged = params.signed_by(&other, &Issuer::from_params(&params, &user));
     let forged = forged.expect("is signed").pem();
     let peers = TlsOptions { side: Side::Peers, ..folder.options() };
-    let path = |name: &str| folder.path().join(name);
-    let outgoing = Some(KeyFiles { certificate: path("out.crt"), key: path("out.key") });
+    let trusted_ca = Some(folder.path().join("trusted.crt"));
     for trusted in [own.clone(), [&authority.certificate[..], &own].concat()] {
         folder.write("trusted.crt", &trusted);
-        let server = TlsOptions { trusted_ca: Some(path("trusted.crt")), ..peers.clone() };
+        let server = TlsOptions { trusted_ca: trusted_ca.clone(), ..peers.clone() };
         let server = folder.open(server).expect("the files are good");
         for (certificate, key, is_good) in [(&own, &user, true), (&forged, &other, false)] {
             folder.write("out.crt", certificate);
             folder.write("out.key", key.serialize_pem());
-            let client = TlsOptions { outgoing: outgoing.clone(), ..peers.clone() };
+            let client = TlsOptions { outgoing: folder.key_files("out"), ..peers.clone() };
             let client = folder.open(client).expect("the files are good");
             assert_eq!(shake(&client, &server, "a").is_ok(), is_good);
         }
@@ -322,8 +323,7 @@ fn certificates_of_an_expired_authority_are_refused() {
     folder.write("own.key", own.serialize_pem());
     let peers = TlsOptions { side: Side::Peers, ..folder.options() };
     let server = folder.open(peers.clone()).expect("the files are good");
-    let path = |name: &str| folder.path().join(name);
-    let outgoing = Some(KeyFiles { certificate: path("own.crt"), key: path("own.key") });
+    let outgoing = folder.key_files("own");
     let client = folder.open(TlsOptions { outgoing, ..peers }).expect("the files are good");
     while shake(&client, &server, "a").is_ok() {
         std::thread::sleep(Duration::from_millis(50));
@@ -352,10 +352,14 @@ fn shake(client: &Credentials, server: &Credentials, host: &str) -> Result<(), S
 }
 
 fn finish(client: ClientConnection, server: ServerConnection) -> Result<(), String> {
-    let (mut client, mut server) = (Connection::Client(client), Connection::Server(server));
-    while client.is_handshaking() || server.is_handshaking() {
-        pass(&mut client, &mut server)?;
-        pass(&mut server, &mut client)?;
+    exchange(&mut client.into(), &mut server.into())
+}
+
+/// Passes bytes both ways, first from `one`, until the handshake is over.
+fn exchange(one: &mut Connection, other: &mut Connection) -> Result<(), String> {
+    while one.is_handshaking() || other.is_handshaking() {
+        pass(one, other)?;
+        pass(other, one)?;
     }
     Ok(())
 }
@@ -376,10 +380,10 @@ fn pass(from: &mut Connection, to: &mut Connection) -> Result<(), String> {
 #[test]
 fn a_member_connects_only_to_members_with_an_allowed_name() {
     let (folder, authority) = Folder::issued("allowed");
-    let b = authority.issue(folder.path(), "b", &["host"]);
+    authority.issue(folder.path(), "b", &["host"]);
     let a = TlsOptions { side: Side::Peers, ..folder.options() };
-    let b = KeyFiles { certificate: b.certificate, key: b.key };
-    let b = folder.open(TlsOptions { own: Some(b), ..a.clone() }).expect("the files are good");
+    let b = TlsOptions { own: folder.key_files("b"), ..a.clone() };
+    let b = folder.open(b).expect("the files are good");
     for (common_names, hosts, is_allowed) in
         [("", "", true), ("b,c", "", true), ("a", "", false), ("", "host", true), ("", "b", false)]
     {
@@ -419,10 +423,7 @@ fn keys_are_exchanged_with_ml_kem_or_x25519_if_the_client_can() {
         let (mut client, mut server) = (Connection::Client(client), Connection::Server(server));
         server.read_tls(&mut &hello[..]).expect("memory can be read");
         server.process_new_packets().expect("it begins well");
-        while client.is_handshaking() || server.is_handshaking() {
-            pass(&mut server, &mut client).expect("they agree");
-            pass(&mut client, &mut server).expect("they agree");
-        }
+        exchange(&mut server, &mut client).expect("they agree");
         let group = server.negotiated_key_exchange_group().map(|group| group.name());
         assert_eq!(group, Some(offered[0]));
     }

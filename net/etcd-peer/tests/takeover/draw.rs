@@ -238,6 +238,13 @@ pub(crate) fn grant(role: &str, key: &'static str, end: &'static str, kind: Perm
     Op::Auth(AuthOp::RoleGrantPermission { role: role.into(), permission })
 }
 
+/// The operations that add a user with a role of the same name.
+pub(crate) fn user_with_role(name: &str, no_password: bool) -> [Op; 3] {
+    let add = AuthOp::UserAdd { name: name.into(), password: Secret::default(), no_password };
+    let grant = AuthOp::UserGrantRole { user: name.into(), role: name.into() };
+    [add, AuthOp::RoleAdd { name: name.into() }, grant].map(Op::Auth)
+}
+
 pub(crate) fn add(id: u64, is_learner: bool) -> Op {
     let peer_urls = vec![format!("http://n{id}")];
     Op::Member(MemberChange::Add { id: MemberId(id), peer_urls, is_learner, learners_max: 1 })

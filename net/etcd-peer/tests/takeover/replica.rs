@@ -7,7 +7,7 @@ use holdfast_core::id::Position;
 use holdfast_core::limits::Limits;
 use holdfast_core::machine::{Applied, Machine, takeover};
 use holdfast_core::mvcc::Budget;
-use holdfast_core::mvcc::hash::{HashKv, KvHash};
+use holdfast_core::mvcc::hash::{KvHash, hash_kv};
 use holdfast_core::mvcc::memory_store::MemoryStore;
 use holdfast_core::store::Store;
 
@@ -61,9 +61,7 @@ impl<S: Store> Replica<S> {
     }
 
     pub(crate) fn hash(&self) -> KvHash {
-        let mut hash = HashKv::new(&self.store, 0).expect("the newest revision exists");
-        while !hash.step(&self.store, &mut Budget::unbounded()).expect("the store works") {}
-        hash.finish()
+        hash_kv(&self.store, 0).expect("the newest revision exists")
     }
 }
 

@@ -24,7 +24,7 @@ use holdfast_member::takeover::Imported;
 use holdfast_storage::disk::MemoryDisk;
 use holdfast_storage::engine::{Engine, EngineIdentity, EngineOptions, Import};
 
-use crate::draw::{Draw, add, grant, nested, own_entry, put, txn};
+use crate::draw::{Draw, add, grant, nested, own_entry, put, txn, user_with_role};
 use crate::replica::Replica;
 use crate::{FLAGS, RELEASE, hex};
 
@@ -170,14 +170,8 @@ fn force_new_cluster_also_switches_to_holdfasts_log() {
 #[test]
 fn the_rules_for_transactions_follow_the_release_of_the_sender() {
     let mut replica = three_members();
-    for name in ["root", "bob"] {
-        replica.run(Op::Auth(AuthOp::UserAdd {
-            name: name.into(),
-            password: "".into(),
-            no_password: true,
-        }));
-        replica.run(Op::Auth(AuthOp::RoleAdd { name: name.into() }));
-        replica.run(Op::Auth(AuthOp::UserGrantRole { user: name.into(), role: name.into() }));
+    for op in ["root", "bob"].into_iter().flat_map(|name| user_with_role(name, true)) {
+        replica.run(op);
     }
     replica.run(grant("bob", "a", "", PermissionType::WRITE));
     replica.run(Op::Auth(AuthOp::Enable));

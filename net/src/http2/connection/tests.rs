@@ -27,12 +27,15 @@ fn connection() -> Connection {
 
 /// A put whose message is compressed.
 fn put(stream: u32, packed: &[u8]) -> Vec<u8> {
-    let mut bytes = head(stream, "/etcdserverpb.KV/Put", &[("grpc-encoding", "gzip")]);
-    frame::put_head(&mut bytes, Kind::Data, END_STREAM, (stream, packed.len() + 5));
-    bytes.push(1);
-    bytes.extend_from_slice(&(packed.len() as u32).to_be_bytes());
-    bytes.extend_from_slice(packed);
-    bytes
+    let head = head(stream, "/etcdserverpb.KV/Put", &[("grpc-encoding", "gzip")]);
+    let message = [&[1], &(packed.len() as u32).to_be_bytes()[..], packed].concat();
+    [head, framed(Kind::Data, END_STREAM, stream, &message)].concat()
+}
+
+fn framed(kind: Kind, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    frame::put_head(&mut bytes, kind, flags, (stream, payload.len()));
+    [&bytes, payload].concat()
 }
 
 /// The HEADERS frame that begins a call.
@@ -47,10 +50,7 @@ fn head(stream: u32, path: &str, more: &[(&str, &str)]) -> Vec<u8> {
             block.extend_from_slice(text.as_bytes());
         }
     }
-    let mut bytes = Vec::new();
-    frame::put_head(&mut bytes, Kind::Headers, END_HEADERS, (stream, block.len()));
-    bytes.extend_from_slice(&block);
-    bytes
+    framed(Kind::Headers, END_HEADERS, stream, &block)
 }
 
 /// A client sends many calls of a method that does not exist. Their messages arrive after the
@@ -64,9 +64,7 @@ fn late_messages_of_many_refused_calls_are_ignored() {
     }
     assert!(!connection.take_output().is_empty(), "all are answered");
     for stream in streams() {
-        let mut bytes = Vec::new();
-        frame::put_head(&mut bytes, Kind::Data, END_STREAM, (stream, 5));
-        bytes.extend_from_slice(&[0; 5]);
+        let bytes = framed(Kind::Data, END_STREAM, stream, &[0; 5]);
         connection.receive(Instant(0), &bytes, &mut Slots);
         assert!(connection.take_output().is_empty(), "stream {stream} is answered twice");
     }

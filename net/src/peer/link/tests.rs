@@ -34,6 +34,14 @@ fn exchange(dialer: &mut Link, acceptor: &mut Link, size: usize) -> [Vec<LinkEve
     }
 }
 
+/// The link of member 2 after it has received these first bytes, and its events.
+fn accept(bytes: &[u8]) -> (Link, Vec<LinkEvent>) {
+    let mut acceptor = Link::open(Role::Acceptor, member(1, 2), LinkOptions::to(None));
+    let mut events = Vec::new();
+    acceptor.receive(bytes, &mut events);
+    (acceptor, events)
+}
+
 fn ask(number: u64) -> Message {
     Message::LeaseAsk(LeaseAsk { number, id: LeaseId(5), renew: true })
 }
@@ -72,11 +80,9 @@ fn a_ping_is_answered_and_both_know_that_the_other_lives() {
 
 #[test]
 fn a_large_frame_is_refused_before_the_handshake() {
-    let mut acceptor = Link::open(Role::Acceptor, member(1, 2), LinkOptions::to(None));
     let mut bytes = BytesMut::new();
     write_frame(Kind::Hello, &mut bytes, |out| out.put_bytes(0, GREETING_BYTES_MAX));
-    let mut events = Vec::new();
-    acceptor.receive(&bytes[..16], &mut events);
+    let (_, events) = accept(&bytes[..16]);
     let [LinkEvent::Closed(LinkError::Frame(FrameError::TooLarge { .. }))] = events[..] else {
         panic!("its head is enough: {events:?}")
     };
@@ -122,9 +128,7 @@ fn the_text_of_a_refusal_names_both_sides() {
 #[test]
 fn the_owner_of_a_link_can_refuse_an_unknown_member() {
     let mut dialer = Link::open(Role::Dialer, member(1, 7), LinkOptions::to(Some(MemberId(2))));
-    let mut acceptor = Link::open(Role::Acceptor, member(1, 2), LinkOptions::to(None));
-    let mut events = Vec::new();
-    acceptor.receive(&dialer.take_output(), &mut events);
+    let (mut acceptor, _) = accept(&dialer.take_output());
     acceptor.refuse(Refusal::Unknown);
     let [at_dialer, _] = exchange(&mut dialer, &mut acceptor, 4096);
     let told = LinkEvent::Closed(LinkError::RefusedBy(Refusal::Unknown));
@@ -139,9 +143,7 @@ fn an_unsupported_protocol_is_refused_with_the_supported_versions() {
         out.put_u16_le(PROTOCOLS.1 + 3);
         out.put_bytes(0, 60);
     });
-    let mut acceptor = Link::open(Role::Acceptor, member(1, 2), LinkOptions::to(None));
-    let mut events = Vec::new();
-    acceptor.receive(&hello, &mut events);
+    let (mut acceptor, events) = accept(&hello);
     let why = Refusal::Protocol(PROTOCOLS.0, PROTOCOLS.1);
     assert!(
         matches!(events[..], [LinkEvent::Closed(LinkError::Refused { why: said, .. })] if said == why)
@@ -156,9 +158,7 @@ fn an_unsupported_protocol_is_refused_with_the_supported_versions() {
 fn a_message_before_the_handshake_or_with_wrong_ids_closes_the_link() {
     let mut frame = BytesMut::new();
     codec::encode_frame(&ask(1), &mut frame);
-    let mut acceptor = Link::open(Role::Acceptor, member(1, 2), LinkOptions::to(None));
-    let mut events = Vec::new();
-    acceptor.receive(&frame, &mut events);
+    let (mut acceptor, mut events) = accept(&frame);
     assert_eq!(events, [LinkEvent::Closed(LinkError::OutOfOrder(Kind::LeaseAsk))]);
     events.clear();
     acceptor.receive(&frame, &mut events);
@@ -185,9 +185,7 @@ fn raft(kind: RaftKind, from: u64, to: u64) -> Message {
 
 #[test]
 fn an_http_client_gets_status_400_and_the_error_quotes_its_request() {
-    let mut acceptor = Link::open(Role::Acceptor, member(1, 2), LinkOptions::to(None));
-    let mut events = Vec::new();
-    acceptor.receive(b"GET /raft/probing HTTP/1.1\r\n\r\n", &mut events);
+    let (mut acceptor, events) = accept(b"GET /raft/probing HTTP/1.1\r\n\r\n");
     let [LinkEvent::Closed(error)] = &events[..] else { panic!("{events:?}") };
     assert!(error.to_string().contains("GET /raft/probing"), "{error}");
     assert!(acceptor.take_output().starts_with(b"HTTP/1.1 400 "));
@@ -214,10 +212,7 @@ fn accepting(newest: u16) -> (Link, Vec<LinkEvent>) {
         out.put_u64_le(1);
         put_texts(&[], out);
     });
-    let mut acceptor = Link::open(Role::Acceptor, member(1, 2), LinkOptions::to(None));
-    let mut events = Vec::new();
-    acceptor.receive(&hello, &mut events);
-    (acceptor, events)
+    accept(&hello)
 }
 
 #[test]

@@ -172,22 +172,18 @@ fn forms() -> Vec<Case> {
         let name = format!("valid from {} to {}", dates[0], dates[1]);
         cases.extend(at_each_level(&name, |spec| Spec { dates, ..spec }));
     }
-    for (name, common_name) in [
-        ("T61String", value(0x14, b"app_\xE4")),
-        ("BMPString", value(0x1E, b"\0a\x20\xAC")),
-        ("PrintableString with a star", value(0x13, "*.kv")),
+    // etcd does not start with the last three in its CA file, so their roots are left out.
+    for (name, common_name, first_level) in [
+        ("T61String", value(0x14, b"app_\xE4"), 0),
+        ("BMPString", value(0x1E, b"\0a\x20\xAC"), 0),
+        ("PrintableString with a star", value(0x13, "*.kv"), 0),
+        ("PrintableString with an underscore", value(0x13, "app_1"), 1),
+        ("invalid UTF-8", value(0x0C, b"\xFF"), 1),
+        ("UniversalString", value(0x1C, b"\0\0\0a"), 1),
     ] {
         let change = |spec| Spec { common_name: common_name.clone(), ..spec };
-        cases.extend(at_each_level(&format!("common name as {name}"), change));
-    }
-    // etcd does not start with such a certificate in its CA file, so the roots are left out.
-    for (name, common_name) in [
-        ("PrintableString with an underscore", value(0x13, "app_1")),
-        ("invalid UTF-8", value(0x0C, b"\xFF")),
-        ("UniversalString", value(0x1C, b"\0\0\0a")),
-    ] {
-        let change = |spec| Spec { common_name: common_name.clone(), ..spec };
-        cases.extend(at_each_level(&format!("common name as {name}"), change).into_iter().skip(1));
+        let levels = at_each_level(&format!("common name as {name}"), change);
+        cases.extend(levels.into_iter().skip(first_level));
     }
     for serial in [vec![0], vec![0x80], vec![1; 30]] {
         let name = format!("serial number of {} bytes, first {}", serial.len(), serial[0]);

@@ -5,6 +5,8 @@
 //! Worked example: `Spec::authority().with(path_length(0))` describes an authority below which no
 //! further one may follow. [`Spec::sign`] makes its certificate.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use aws_lc_rs::digest::{self, Digest};
@@ -29,15 +31,9 @@ pub(super) fn new_key() -> Vec<u8> {
 
 /// Reads a key once, because a large RSA key takes long to check.
 pub(super) fn loaded(der: &[u8]) -> PrivateKey {
-    thread_local!(static KEYS: std::cell::RefCell<Vec<(Vec<u8>, PrivateKey)>> = Default::default());
-    KEYS.with_borrow_mut(|keys| {
-        if let Some((_, key)) = keys.iter().find(|(known, _)| known == der) {
-            return key.clone();
-        }
-        let key = PrivateKey::of(der).expect("it is a key");
-        keys.push((der.to_vec(), key.clone()));
-        key
-    })
+    thread_local!(static KEYS: RefCell<BTreeMap<Vec<u8>, PrivateKey>> = RefCell::default());
+    let load = || PrivateKey::of(der).expect("it is a key");
+    KEYS.with_borrow_mut(|keys| keys.entry(der.to_vec()).or_insert_with(load).clone())
 }
 
 /// A value in DER.

@@ -63,10 +63,7 @@ fn files_get_the_verdicts_of_etcd() {
     let (folder, mut recorded, mut ours) = (Folder::new("files"), String::new(), Vec::new());
     let etcd = Etcd::given(folder.path());
     for (name, files) in files(&bundle(&client.trusted)) {
-        ["a.crt", "a.key", "ca.crt"]
-            .iter()
-            .zip(files)
-            .for_each(|(name, text)| folder.write(name, text));
+        folder.write_all(files);
         let client = || showing_client(&client, Version::Tls13);
         if let Some(etcd) = &etcd {
             recorded +=

@@ -22,8 +22,8 @@ impl Scene {
         folder.write("ca.crt", [&one.certificate[..], &two.certificate].concat());
         folder.write("list.crl", one.revoke(9));
         one.issue(folder.path(), "a", &["a"]);
-        let out = one.issue(folder.path(), "out", &["a"]);
-        let outgoing = Some(KeyFiles { certificate: out.certificate, key: out.key });
+        one.issue(folder.path(), "out", &["a"]);
+        let outgoing = folder.key_files("out");
         let revoked = Some(folder.path().join("list.crl"));
         let member = folder.open(TlsOptions { side, outgoing, revoked, ..folder.options() });
         Scene { member: member.expect("the files are good"), folder, one, two }
@@ -32,10 +32,8 @@ impl Scene {
     /// Whether the member accepts a new certificate with this issuer and serial number. Between
     /// members, the result must not depend on which side connects.
     fn admits(&self, authority: &Authority, serial: u64) -> bool {
-        let (folder, (certificate, key)) =
-            (Folder::new("other"), authority.make("a", &["a"], serial));
-        folder.write("a.crt", certificate);
-        folder.write("a.key", key);
+        let folder = Folder::new("other");
+        folder.renew(authority, serial);
         self.one.write(&folder.path().join("ca.crt"));
         let other = folder.open(TlsOptions { side: Side::Peers, ..folder.options() });
         let other = other.expect("the files are good");
@@ -44,6 +42,19 @@ impl Scene {
             assert_eq!(shake(&self.member, &other, "a").is_ok(), accepts, "when it dials");
         }
         accepts
+    }
+
+    /// The settings of a client that shows the member's own certificate.
+    fn client(&self, trust: verify::Trust, protocol: &Protocol) -> ClientConfig {
+        let own = self.member.options.own.as_ref().expect("it has a certificate");
+        let shown = files::Identity::read(own, "", "").expect("the files are good");
+        verify::client(trust, Some(&shown), protocol).expect("the key fits")
+    }
+
+    fn connect(&self, config: &Arc<ClientConfig>) -> Result<(), String> {
+        let name = ServerName::try_from("a").expect("a host");
+        let client = ClientConnection::new(config.clone(), name).expect("it begins");
+        finish(client, self.member.accepted(&[]).expect("it has a certificate"))
     }
 
     fn list(&self, serial: u64) -> String {
@@ -130,17 +141,11 @@ fn a_half_written_file_of_authorities_refuses_nobody() {
 fn a_revoked_client_cannot_resume_its_session() {
     for version in ["TLS1.2", "TLS1.3"] {
         let scene = Scene::new(Side::Clients);
-        let own = scene.member.options.own.as_ref().expect("it has a certificate");
-        let shown = files::Identity::read(own, "", "").expect("the files are good");
         let protocol = Protocol::parse(version, version, "", &mut Vec::new()).expect("a version");
-        let config = verify::client(verify::Trust::All, Some(&shown), &protocol);
-        let mut config = config.expect("the key fits");
+        let mut config = scene.client(verify::Trust::All, &protocol);
         config.resumption = Resumption::default();
-        let (config, name) = (Arc::new(config), ServerName::try_from("a").expect("a host"));
-        let connect = || {
-            let client = ClientConnection::new(config.clone(), name.clone()).expect("it begins");
-            finish(client, scene.member.accepted(&[])?)
-        };
+        let config = Arc::new(config);
+        let connect = || scene.connect(&config);
         assert_eq!(connect(), Ok(()));
         scene.folder.write("list.crl", scene.one.revoke(1));
         assert_eq!(connect(), Err("transport: certificate serial 01 revoked".to_owned()));
@@ -155,10 +160,7 @@ fn a_certificate_that_is_revoked_during_its_handshake_is_refused() {
     let mut server = Connection::Server(scene.member.accepted(&[]).expect("it begins"));
     scene.folder.write("list.crl", scene.one.revoke(1));
     scene.member.look();
-    while client.is_handshaking() || server.is_handshaking() {
-        pass(&mut client, &mut server).expect("the handshake has the old list");
-        pass(&mut server, &mut client).expect("the handshake has the old list");
-    }
+    exchange(&mut client, &mut server).expect("the handshake has the old list");
     let open = scene.member.connections.as_ref().expect("there is a list");
     for side in [client, server] {
         let why = open.admit(&side).expect_err("the new list counts");
@@ -171,14 +173,10 @@ fn a_certificate_that_is_revoked_during_its_handshake_is_refused() {
 fn a_running_client_reloads_its_file_of_authorities() {
     let scene = Scene::new(Side::Clients);
     let (one, two) = (&scene.one.certificate[..], &scene.two.certificate[..]);
-    let own = scene.member.options.own.as_ref().expect("it has a certificate");
-    let shown = files::Identity::read(own, "", "").expect("the files are good");
     scene.folder.write("client.crt", one);
     let file = verify::TrustedFile::open(&scene.folder.path().join("client.crt"), "--cacert");
     let trust = verify::Trust::File(file.expect("the file is good"));
-    let config = verify::client(trust, Some(&shown), &Protocol::default());
-    let (config, name) =
-        (Arc::new(config.expect("the key fits")), ServerName::try_from("a").expect("a host"));
+    let config = Arc::new(scene.client(trust, &Protocol::default()));
     for (text, is_trusted) in [
         ("", true),
         (&[two, &one[..100]].concat()[..], true),
@@ -187,8 +185,6 @@ fn a_running_client_reloads_its_file_of_authorities() {
         (one, true),
     ] {
         scene.folder.write("client.crt", text);
-        let client = ClientConnection::new(config.clone(), name.clone()).expect("it begins");
-        let server = scene.member.accepted(&[]).expect("it has a certificate");
-        assert_eq!(finish(client, server).is_ok(), is_trusted, "{text}");
+        assert_eq!(scene.connect(&config).is_ok(), is_trusted, "{text}");
     }
 }

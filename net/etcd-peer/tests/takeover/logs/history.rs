@@ -23,7 +23,7 @@ use serde_json::json;
 use super::odd_fields::OddFields;
 use super::recorder::Recorder;
 use super::{Recording, calls};
-use crate::draw::{Draw, NAMES, grant, nested, own_entry, put, txn};
+use crate::draw::{Draw, NAMES, grant, nested, own_entry, put, txn, user_with_role};
 use crate::hex;
 
 const RANDOM_OPS: usize = 1200;
@@ -124,14 +124,8 @@ impl History {
     }
 
     fn users(&mut self) {
-        for name in [ROOT].into_iter().chain(NAMES) {
-            let password = Secret::default();
-            self.ask(
-                "",
-                Op::Auth(AuthOp::UserAdd { name: name.into(), password, no_password: false }),
-            );
-            self.ask("", Op::Auth(AuthOp::RoleAdd { name: name.into() }));
-            self.ask("", Op::Auth(AuthOp::UserGrantRole { user: name.into(), role: name.into() }));
+        for op in [ROOT].into_iter().chain(NAMES).flat_map(|name| user_with_role(name, false)) {
+            self.ask("", op);
         }
         self.draw.password = Secret(self.etcd.state.users[0].password.clone().into());
         self.ask("", grant("bob", "a", "", PermissionType::WRITE));
