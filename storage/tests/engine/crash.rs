@@ -69,8 +69,7 @@ fn everything_is_read_back_from_a_checkpoint_alone() {
 fn a_checkpoint_without_new_records_writes_no_value_file() {
     let rng = &mut Rng::new(5);
     let mut rig = Rig::new(1, rng);
-    rig.absorb(rng);
-    rig.checkpoint();
+    rig.advance(1, rng);
     let before = rig.disk.count("values");
     for _ in 0..3 {
         rig.checkpoint();
@@ -84,9 +83,7 @@ fn a_full_disk_at_any_operation_only_abandons_the_checkpoint() {
     let rng = &mut Rng::new(6);
     let mut rig = Rig::new(1, rng);
     for failing in 0.. {
-        for _ in 0..20 {
-            rig.absorb(rng);
-        }
+        (0..20).for_each(|_| rig.absorb(rng));
         rig.publish();
         assert!(rig.begin_checkpoint());
         assert!(!rig.begin_checkpoint(), "one at a time");

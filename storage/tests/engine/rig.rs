@@ -116,6 +116,12 @@ impl Rig {
         self.engine.absorb(&mut batch);
     }
 
+    /// Absorbs this many batches, and makes a checkpoint.
+    pub(crate) fn advance(&mut self, batches: u64, rng: &mut Rng) {
+        (0..batches).for_each(|_| self.absorb(rng));
+        self.checkpoint();
+    }
+
     pub(crate) fn publish(&mut self) {
         drop(self.engine.publish());
         self.published = self.model.clone();
@@ -207,11 +213,19 @@ impl Rig {
         assert_eq!(events, [EngineEvent::Checkpointed { at: self.model.mark.applied }]);
     }
 
+    /// Cuts the power or kills the process, while the waiting operations are under way.
+    pub(crate) fn interrupt(&mut self, loses_power: bool, rng: &mut Rng) {
+        let under_way = self.ops.drain(..).map(|(_, op)| op).collect();
+        match loses_power {
+            true => self.disk = Arc::new(self.disk.crash(under_way, rng)),
+            false => self.disk.kill(under_way, rng),
+        }
+    }
+
     /// Cuts the power, and opens the engine again. Everything that was not in a durable checkpoint
     /// is lost.
     pub(crate) fn crash(&mut self, rng: &mut Rng) {
-        let under_way = self.ops.drain(..).map(|(_, op)| op).collect();
-        self.disk = Arc::new(self.disk.crash(under_way, rng));
+        self.interrupt(true, rng);
         self.reopen(rng.next());
     }
 
@@ -223,8 +237,7 @@ impl Rig {
     /// Kills the process, and opens the engine again. All written data is still there, synced or
     /// not. A later power cut may remove unsynced data.
     pub(crate) fn kill(&mut self, rng: &mut Rng) {
-        let under_way = self.ops.drain(..).map(|(_, op)| op).collect();
-        self.disk.kill(under_way, rng);
+        self.interrupt(false, rng);
         self.reopen(rng.next());
     }
 

@@ -81,14 +81,13 @@ impl Pair {
                 }
             }
             5..9 => self.complete(rng.below(2) as usize),
-            _ => {
-                let mut events = Vec::new();
-                for rig in &mut self.rigs {
-                    events.extend(rig.tick(&mut self.link));
-                }
-                self.note(events);
-            }
+            _ => (0..2).for_each(|which| self.tick(which)),
         }
+    }
+
+    fn tick(&mut self, which: usize) {
+        let events = self.rigs[which].tick(&mut self.link);
+        self.note(events);
     }
 
     fn complete(&mut self, which: usize) {
@@ -102,12 +101,10 @@ impl Pair {
             self.chunks += 1;
             self.bytes += data.len();
             let place = (*file, *offset);
-            let known = self.places.iter().position(|known| *known == place);
-            let index = known.unwrap_or(self.places.len());
-            if known.is_none() {
+            if !self.places.contains(&place) {
                 self.places.push(place);
             }
-            if self.victim == Some(index) {
+            if self.victim.and_then(|nth| self.places.get(nth)) == Some(&place) {
                 *data = flipped(data);
             }
         }
@@ -205,8 +202,7 @@ fn a_snapshot_arrives_over_a_bad_link() {
         pair.install();
         shipped.assert_equal(&pair.rigs[1].engine);
         pair.rigs[1].reopen(seed);
-        pair.rigs[1].absorb(rng);
-        pair.rigs[1].checkpoint();
+        pair.rigs[1].advance(1, rng);
         pair.rigs[1].reopen(seed + 1);
         assert_eq!(pair.rigs[1].engine.log_restart(), shipped.mark.applied, "it is kept");
     }
@@ -221,8 +217,7 @@ fn the_sender_keeps_its_files_exactly_until_the_transfer_ends() {
     let meta = pair.meta();
     pair.ship(5);
     for _ in 0..3 {
-        pair.rigs[0].absorb(rng);
-        pair.rigs[0].checkpoint();
+        pair.rigs[0].advance(1, rng);
     }
     let manifests = |pair: &Pair| pair.rigs[0].disk.count("manifest");
     assert_eq!(manifests(&pair), 2, "the present one and the one on its way");
@@ -267,8 +262,7 @@ fn a_broken_transfer_resumes_and_shared_value_files_are_not_sent() {
     let all = std::mem::take(&mut pair.chunks);
     pair.install();
     // Only new files have to be sent.
-    pair.rigs[0].absorb(rng);
-    pair.rigs[0].checkpoint();
+    pair.rigs[0].advance(1, rng);
     (pair.staged, pair.shipped) = (None, None);
     pair.send_two_chunks(rng);
     // The link breaks. The leader of another term offers the same checkpoint.
@@ -309,9 +303,7 @@ fn a_value_file_that_is_not_sent_stays_while_the_receiver_reclaims() {
         let rng = &mut Rng::new(seed);
         let mut pair = Pair::new(rng);
         pair.transfer(rng);
-        for _ in 0..60 {
-            pair.rigs[0].absorb(rng);
-        }
+        (0..60).for_each(|_| pair.rigs[0].absorb(rng));
         pair.rigs[0].save(Reclaim::Nothing);
         (pair.staged, pair.shipped, pair.chunks) = (None, None, 0);
         let reader = pair.rigs[1].engine.snapshot();
@@ -375,8 +367,7 @@ fn a_crash_at_any_moment_leaves_the_old_or_the_new_state() {
         for _ in 0..rng.below(8) {
             receiver.complete_one();
         }
-        let under_way = receiver.ops.drain(..).map(|(_, op)| op).collect();
-        receiver.disk = std::sync::Arc::new(receiver.disk.crash(under_way, rng));
+        receiver.interrupt(true, rng);
         let installed = pair.rigs[0].durable.clone();
         let engine = pair.rigs[1].open(seed);
         let new = engine.mark() == installed.mark;
@@ -484,8 +475,7 @@ fn invalid_transfer_messages_from_a_peer_are_refused_and_harm_nothing() {
     }
     rig.perform_all();
     rig.assert_equal();
-    rig.absorb(rng);
-    rig.checkpoint();
+    rig.advance(1, rng);
     rig.reopen(1);
 }
 
@@ -531,8 +521,7 @@ fn an_offer_of_a_snapshot_that_is_not_needed_is_refused_and_reported_as_staged()
 fn an_offer_with_the_names_of_the_receivers_own_files_harms_none_of_them() {
     let rng = &mut Rng::new(55);
     let mut rig = Rig::new(1, rng);
-    rig.absorb(rng);
-    rig.checkpoint();
+    rig.advance(1, rng);
     let before = rig.disk.names();
     for suffix in [".manifest", ".values", ".pages"] {
         let own = rig.disk.find(suffix).name().to_string();
@@ -594,14 +583,12 @@ fn a_receiver_asks_for_an_index_file_that_has_rotted_on_its_own_disk() {
     // The options of this seed allow many change files, so the page file stays.
     pair.rigs[0] = Rig::empty(1, 98);
     for _ in 0..2 {
-        (0..40).for_each(|_| pair.rigs[0].absorb(rng));
-        pair.rigs[0].checkpoint();
+        pair.rigs[0].advance(40, rng);
     }
     pair.transfer(rng);
     let pages = pair.rigs[1].disk.find(".pages");
     pair.rigs[1].disk.damage(&pages, |bytes| bytes[100] ^= 1);
-    pair.rigs[0].absorb(rng);
-    pair.rigs[0].checkpoint();
+    pair.rigs[0].advance(1, rng);
     assert_eq!(pair.rigs[0].disk.find(".pages"), pages);
 
     for _attempt in 0..2 {

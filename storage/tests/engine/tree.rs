@@ -193,9 +193,12 @@ fn run(ops: Vec<Op>, probes: &[Vec<u8>]) {
         (model.len() as u64, model.values().filter(|(_, live)| *live).count() as u64)
     );
     drop(roots);
-    for key in model.keys() {
-        assert!(tree.remove(key));
-    }
+    remove_all(tree, model.keys());
+}
+
+/// Removes these keys, which must be all keys of the tree.
+fn remove_all(mut tree: Tree, keys: impl Iterator<Item = impl AsRef<[u8]>>) {
+    keys.for_each(|key| assert!(tree.remove(key.as_ref())));
     assert_empty(tree);
 }
 
@@ -260,9 +263,6 @@ proptest! {
         }
         let probes: Vec<_> = (0..900).step_by(7).map(key).collect();
         assert_same(&tree, &model, &probes);
-        for key in model.keys() {
-            assert!(tree.remove(key));
-        }
-        assert_empty(tree);
+        remove_all(tree, model.keys());
     }
 }

@@ -58,6 +58,12 @@ struct Member {
 }
 
 impl Place {
+    fn with_log(entries: u64, term: u64) -> Place {
+        let mut place = Place::default();
+        (0..entries).for_each(|_| place.append(term));
+        place
+    }
+
     fn now(&self) -> Instant {
         Instant::default() + Duration::from_secs(self.seconds)
     }
@@ -187,10 +193,8 @@ impl Place {
 
 impl Member {
     fn new(applied: u64, place: &Place) -> Member {
-        let applied_last = match applied {
-            0 => Position::default(),
-            index => place.log[index as usize - 1].at,
-        };
+        let applied_last =
+            place.log[..applied as usize].last().map_or(Position::default(), |it| it.at);
         let revision = Revision(applied as i64);
         let before = Mark { applied: applied_last, revision, ..Mark::EMPTY };
         let archiver = Archiver::new(ClusterId(7), &before, Retention::default(), PACE);
@@ -244,6 +248,14 @@ impl Member {
         self.archiver.log_begins(place.now(), Index(self.purged + 1), &Vec::new);
     }
 
+    /// Runs turns in which nothing fails and the log does not grow. Each begins after some seconds.
+    fn idle(&mut self, place: &mut Place, leads: bool, turns: u64, seconds: u64) {
+        for _ in 0..turns {
+            place.seconds += seconds;
+            self.turn(place, leads, &mut well);
+        }
+    }
+
     fn turn(&mut self, place: &mut Place, leads: bool, chance: &mut dyn FnMut() -> (bool, bool)) {
         self.apply(place);
         let now = place.now();
@@ -282,8 +294,7 @@ fn well() -> (bool, bool) {
 
 #[test]
 fn a_longer_log_object_replaces_the_previous_version() {
-    let mut place = Place::default();
-    (0..4).for_each(|_| place.append(1));
+    let mut place = Place::with_log(4, 1);
     let mut leader = Member::new(0, &place);
     for seconds in 1..=8 {
         place.seconds = seconds * 2;
@@ -298,13 +309,9 @@ fn a_longer_log_object_replaces_the_previous_version() {
 
 #[test]
 fn entries_that_the_log_cannot_keep_become_a_gap_and_a_snapshot_ends_it() {
-    let mut place = Place::default();
-    place.append(1);
+    let mut place = Place::with_log(1, 1);
     let mut leader = Member { kept_max: 40, ..Member::new(0, &place) };
-    (1..4).for_each(|seconds| {
-        place.seconds = seconds * 2;
-        leader.turn(&mut place, true, &mut well);
-    });
+    leader.idle(&mut place, true, 3, 2);
     let before = place.restore();
     for _ in 0..60 {
         place.append_after(1, 1);
@@ -314,10 +321,7 @@ fn entries_that_the_log_cannot_keep_become_a_gap_and_a_snapshot_ends_it() {
     assert!(matches!(leader.archiver.take_gap(), Some(Gap::After(end)) if end.at.index.0 == 1));
     let since = leader.archiver.lacks_since().expect("much is missing");
     assert!(place.now().since(since) > Duration::from_secs(20));
-    for _ in 0..10 {
-        place.seconds += 3;
-        leader.turn(&mut place, true, &mut well);
-    }
+    leader.idle(&mut place, true, 10, 3);
     assert_eq!((leader.archiver.lacks_since(), place.restore()), (None, Some(61)));
     assert_eq!((place.stretches().len(), leader.archiver.counts().gaps), (2, 1));
 }
@@ -340,8 +344,7 @@ fn a_member_counts_as_failing_only_until_the_archive_works_again() {
 
 #[test]
 fn a_follower_writes_what_the_leader_cannot() {
-    let mut place = Place::default();
-    place.append(1);
+    let mut place = Place::with_log(1, 1);
     let mut members = [Member::new(0, &place), Member::new(0, &place)];
     for second in 0..60 {
         place.append_after(1, 1);
@@ -354,14 +357,10 @@ fn a_follower_writes_what_the_leader_cannot() {
 
 #[test]
 fn a_follower_does_not_date_an_old_state_by_its_own_clock() {
-    let mut place = Place::default();
-    (0..10).for_each(|_| place.append(1));
+    let mut place = Place::with_log(10, 1);
     let mut follower = Member { purged: 0, ..Member::new(10, &place) };
     let mut pass = |place: &mut Place| {
-        for _ in 0..60 {
-            place.seconds += 1;
-            follower.turn(place, false, &mut well);
-        }
+        follower.idle(place, false, 60, 1);
         place.inventory().bases().first().map(|base| base.name.end().time)
     };
     assert_eq!(pass(&mut place), None, "it does not know the time of its state");
@@ -403,14 +402,11 @@ fn a_listing_of_the_archives_end_does_not_count_earlier_missing_entries_as_archi
 
 #[test]
 fn a_new_leader_writes_the_archive_at_once() {
-    let mut place = Place::default();
-    place.append(1);
+    let mut place = Place::with_log(1, 1);
     let mut member = Member::new(0, &place);
     member.turn(&mut place, false, &mut well);
     assert_eq!(place.restore(), None);
-    for _ in 0..2 {
-        member.turn(&mut place, true, &mut well);
-    }
+    member.idle(&mut place, true, 2, 0);
     assert_eq!(place.restore(), Some(1));
 }
 
@@ -466,8 +462,7 @@ fn run(place: &mut Place, member: &mut Member, leads: bool) {
 
 /// An archive that ends with entry 36.
 fn archived() -> Place {
-    let mut place = Place::default();
-    (0..30).for_each(|_| place.append(2));
+    let mut place = Place::with_log(30, 2);
     let mut leader = Member::new(0, &place);
     run(&mut place, &mut leader, true);
     assert_eq!((place.restore(), leader.archiver.timeline()), (Some(36), Some(Timeline::FIRST)));

@@ -29,17 +29,10 @@ fn expected() -> Content {
         (0..3).map(|number| (key(number), vec![number as u8; 100_000])).collect();
     values.insert(0, (vec![b'k'; holdfast_bolt::KEY_BYTES_MAX], b"long key".to_vec()));
     values.sort();
-    let inner = Content {
-        pairs: pairs(0..300),
-        buckets: vec![bucket("innermost", Content::default())],
-        ..Content::default()
-    };
-    let nested = Content {
-        pairs: vec![pair("pair", "beside")],
-        buckets: vec![bucket("inner", inner)],
-        ..Content::default()
-    };
     let of = |pairs| Content { pairs, ..Content::default() };
+    let buckets = vec![bucket("innermost", Content::default())];
+    let buckets = vec![bucket("inner", Content { buckets, ..of(pairs(0..300)) })];
+    let nested = Content { buckets, ..of(vec![pair("pair", "beside")]) };
     let buckets = vec![
         bucket("empty", Content::default()),
         bucket("large", of(large)),
@@ -52,13 +45,9 @@ fn expected() -> Content {
 
 #[test]
 fn databases_of_bbolt_are_read_in_all_page_sizes() {
-    for (name, page_size) in [
-        ("1k.db.gz", 1 << 10),
-        ("4k.db.gz", 4 << 10),
-        ("16k.db.gz", 16 << 10),
-        ("64k.db.gz", 64 << 10),
-    ] {
-        let bytes = fixture(name);
+    for kibibytes in [1, 4, 16, 64] {
+        let (name, page_size) = (format!("{kibibytes}k.db.gz"), kibibytes << 10);
+        let bytes = fixture(&name);
         let reader = Reader::open(&bytes).expect("it is sound");
         assert_eq!(reader.page_size(), page_size, "{name}");
         assert!(reader.unusable_meta().is_none(), "{name}");

@@ -2,8 +2,7 @@
 //!
 //! `tests/fixtures/make` made the snapshots. It has the commands that explain the content.
 
-use std::io::Read;
-
+use super::fixture;
 use crate::{
     Alarm, AlarmKind, ConfState, Database, Error, KeyValue, Lease, Member, Permission,
     PermissionKind, Plan, RecordKey, Role, State, Sum, Summed, User, UserOptions, Writer,
@@ -16,11 +15,7 @@ const VERSIONS: [&str; 4] = ["3.4", "3.5", "3.6", "3.7"];
 const MEMBER: u64 = 0x2e12_59d4_15f2_a040;
 
 fn snapshot(version: &str) -> Vec<u8> {
-    let path = format!("{}/tests/fixtures/{version}.db.gz", env!("CARGO_MANIFEST_DIR"));
-    let packed = std::fs::read(&path).unwrap_or_else(|cause| panic!("{path}: {cause}"));
-    let mut bytes = Vec::new();
-    flate2::read::GzDecoder::new(&packed[..]).read_to_end(&mut bytes).expect("it is sound");
-    bytes
+    fixture(&format!("{version}.db"))
 }
 
 fn records(bytes: &[u8], from: i64) -> Vec<(RecordKey, Vec<u8>)> {
@@ -181,25 +176,29 @@ fn a_missing_checksum_is_reported_and_a_wrong_one_is_an_error() {
     assert!(matches!(&error, Error::Sum { stored, found } if stored != found), "{error}");
 }
 
-/// Writes the rows of one bucket and an empty bucket `key`. Returns the error of reading them.
-fn read_rows(bucket: &str, rows: &[(&[u8], &[u8])]) -> String {
+/// A database with one row in a bucket. It always has the bucket `key`.
+fn with_row(bucket: &str, key: &[u8], value: &[u8]) -> Vec<u8> {
+    let buckets = std::collections::BTreeSet::from([bucket, "key"]);
     let mut plan = holdfast_bolt::Plan::new();
-    let buckets = if bucket < "key" { [bucket, "key"] } else { ["key", bucket] };
-    let rows = |name: &str| if name == bucket { rows } else { &[] };
-    for name in buckets {
+    for name in &buckets {
         plan.bucket(name.as_bytes(), 0).expect("names ascend");
-        for (key, value) in rows(name) {
-            plan.pair(key, value.len()).expect("keys ascend");
+        if *name == bucket {
+            plan.pair(key, value.len()).expect("it is the first");
         }
     }
     let mut writer = holdfast_bolt::Writer::new(plan.finish(), Vec::new()).expect("it is a Vec");
     for name in buckets {
         writer.bucket(name.as_bytes()).expect("it is planned");
-        for (key, value) in rows(name) {
+        if name == bucket {
             writer.pair(key, value).expect("it is planned");
         }
     }
-    let bytes = writer.finish().expect("it is whole");
+    writer.finish().expect("it is whole")
+}
+
+/// The error of reading a state with this row.
+fn read_row(bucket: &str, key: &[u8], value: &[u8]) -> String {
+    let bytes = with_row(bucket, key, value);
     let state = Database::open(&bytes).and_then(|database| database.state());
     state.expect_err("a row is damaged").to_string()
 }
@@ -214,10 +213,10 @@ fn the_error_names_the_damaged_row() {
         ("members", "xyz", "{}", "the key is no id of a member"),
         ("members", "1", r#"{"peerURLs":"a"}"#, r#"peerURLs cannot be "a""#),
     ] {
-        let error = read_rows(bucket, &[(key.as_bytes(), value.as_bytes())]);
+        let error = read_row(bucket, key.as_bytes(), value.as_bytes());
         assert_eq!(error, format!("row {key} of bucket `{bucket}` is damaged: {why}"));
     }
-    let error = read_rows("lease", &[(&[0, 1], &[0x08])]);
+    let error = read_row("lease", &[0, 1], &[0x08]);
     assert!(error.starts_with(r"row \x00\x01 of bucket `lease` is damaged: "), "{error}");
 }
 
@@ -229,13 +228,7 @@ fn records_with_wrong_revisions_are_refused() {
         (b"12345678-12345678", "there is no _ between the parts of the revision"),
         (b"\xff2345678_12345678", "the revision is negative"),
     ] {
-        let mut plan = holdfast_bolt::Plan::new();
-        plan.bucket(b"key", 0).expect("it is the first");
-        plan.pair(key, 0).expect("it is the first");
-        let mut writer = holdfast_bolt::Writer::new(plan.finish(), Vec::new()).expect("a Vec");
-        writer.bucket(b"key").expect("it is planned");
-        writer.pair(key, b"").expect("it is planned");
-        let bytes = writer.finish().expect("it is whole");
+        let bytes = with_row("key", key, b"");
         let database = Database::open(&bytes).expect("it is sound");
         let mut records = database.records(0).expect("it is sound");
         let error = records.next_record().expect_err("it is no revision").to_string();

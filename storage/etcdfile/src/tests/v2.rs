@@ -2,8 +2,7 @@
 //!
 //! `server/tests/process/migration/etcd_histories.rs` compares the store with that of real etcds.
 
-use std::io::Read;
-
+use super::fixture;
 use crate::{Log, State, V2Store};
 
 const STORE: &str = r#"{"CurrentIndex":9,"Root":{"Children":{
@@ -27,11 +26,8 @@ fn snapshot_file(store: &[u8]) -> Vec<u8> {
 
 /// The log of an etcd 3.5, whose first entry adds the member "one".
 fn log() -> Log<Vec<u8>> {
-    let packed = include_bytes!("../../tests/fixtures/member-3.5/wal.gz");
-    let mut bytes = Vec::new();
-    flate2::read::GzDecoder::new(&packed[..]).read_to_end(&mut bytes).expect("it is sound");
     let name = "0000000000000000-0000000000000000.wal".to_owned();
-    Log::new(vec![(name, bytes)], 0).expect("it is sound")
+    Log::new(vec![(name, fixture("member-3.5/wal"))], 0).expect("it is sound")
 }
 
 #[test]

@@ -2,8 +2,7 @@
 //!
 //! `tests/fixtures/make-member` made them. It has the commands that explain the content.
 
-use std::io::Read;
-
+use super::fixture;
 use crate::wal::{CHANGE, Entry, HardState, Metadata};
 use crate::{Error, Log, MemberChange};
 
@@ -13,12 +12,7 @@ const NAME: &str = "member/wal/0000000000000000-0000000000000000.wal";
 const OWNER: (u64, u64) = (0x2e12_59d4_15f2_a040, 0x0482_76a8_f75b_6a87);
 
 fn file(version: &str) -> Vec<u8> {
-    let folder = env!("CARGO_MANIFEST_DIR");
-    let path = format!("{folder}/tests/fixtures/member-{version}/wal.gz");
-    let packed = std::fs::read(&path).unwrap_or_else(|cause| panic!("{path}: {cause}"));
-    let mut bytes = Vec::new();
-    flate2::read::GzDecoder::new(&packed[..]).read_to_end(&mut bytes).expect("it is sound");
-    bytes
+    fixture(&format!("member-{version}/wal"))
 }
 
 #[derive(Clone, Debug, PartialEq)]

@@ -88,28 +88,28 @@ fn reap(pool: &Pool, count: usize) -> Vec<Completion> {
     done
 }
 
-/// A pool with the files `wal/a` and `wal/b`. Its log thread is blocked in a write of the byte 1.
-fn stuck() -> (Arc<Latch>, Pool, FileName, FileName) {
-    let latch = Arc::new(Latch::default());
-    let (a, b) = (FileName::new("wal", "a"), FileName::new("wal", "b"));
-    latch.disk.perform(create(&a)).expect("creates");
-    latch.disk.perform(create(&b)).expect("creates");
+/// A pool with the files `wal/a` and `wal/b`. These writes, each of one byte value, have queued up
+/// while its log thread was blocked in a write of the byte 1.
+fn queued(writes: impl IntoIterator<Item = (&'static str, u8)>) -> (Arc<Latch>, Pool) {
+    let (latch, file) = (Arc::new(Latch::default()), |name| FileName::new("wal", name));
+    latch.disk.perform(create(&file("a"))).expect("creates");
+    latch.disk.perform(create(&file("b"))).expect("creates");
     let pool = Pool::new(latch.clone(), Box::new(|| {}));
-    pool.submit(token(Owner::Wal, 1), write(&a, 1));
+    pool.submit(token(Owner::Wal, 1), write(&file("a"), 1));
     // Wait until the thread has taken this write. Otherwise the next write would share its sync.
     while !pool.log.is_idle() {
         std::thread::yield_now();
     }
-    (latch, pool, a, b)
+    for (number, (name, byte)) in (2..).zip(writes) {
+        pool.submit(token(Owner::Wal, number), write(&file(name), byte));
+    }
+    latch.open();
+    (latch, pool)
 }
 
 #[test]
 fn writes_that_wait_for_one_file_share_a_sync() {
-    let (latch, pool, a, b) = stuck();
-    for (number, file) in [(2, &a), (3, &a), (4, &b), (5, &a)] {
-        pool.submit(token(Owner::Wal, number), write(file, number as u8));
-    }
-    latch.open();
+    let (latch, pool) = queued([("a", 2), ("a", 3), ("b", 4), ("a", 5)]);
     let done = reap(&pool, 5);
     let order: Vec<_> = done.iter().map(|completion| completion.token.number).collect();
     assert_eq!(order, [1, 2, 3, 4, 5], "in the order of submission");
@@ -120,11 +120,7 @@ fn writes_that_wait_for_one_file_share_a_sync() {
 
 #[test]
 fn writes_that_share_a_sync_with_a_failed_write_fail_too() {
-    let (latch, pool, a, _) = stuck();
-    for (number, byte) in [(2, 2), (3, Latch::BAD), (4, 4)] {
-        pool.submit(token(Owner::Wal, number), write(&a, byte));
-    }
-    latch.open();
+    let (_, pool) = queued([("a", 2), ("a", Latch::BAD), ("a", 4)]);
     let done = reap(&pool, 4);
     let failed: Vec<_> = done.iter().map(|completion| completion.result.is_err()).collect();
     assert_eq!(failed, [false, true, true, true]);
@@ -136,18 +132,14 @@ fn writes_that_share_a_sync_with_a_failed_write_fail_too() {
 
 #[test]
 fn a_write_to_a_full_disk_is_returned_with_the_writes_queued_behind_it() {
-    let (latch, pool, a, _) = stuck();
-    for (number, byte) in [(2, 2), (3, Latch::LARGE), (4, 4)] {
-        pool.submit(token(Owner::Wal, number), write(&a, byte));
-    }
-    latch.open();
+    let (latch, pool) = queued([("a", 2), ("a", Latch::LARGE), ("a", 4)]);
     let mut done = reap(&pool, 4).into_iter().skip(1).map(|completion| completion.result);
     assert!(done.next().is_some_and(|result| result.is_ok()), "the one before was written");
     for byte in [Latch::LARGE, 4] {
         let error = done.next().expect("there are three").expect_err("was not written");
         let order = NoRoom::take(error).expect("it comes back").into_order();
         let DiskOp::Write { file, parts, sync: true } = order else { panic!("{order:?}") };
-        assert_eq!((file, parts[0].0, parts[0].1[0]), (a.clone(), 0, byte));
+        assert_eq!((file, parts[0].0, parts[0].1[0]), (FileName::new("wal", "a"), 0, byte));
     }
     let seen = latch.seen.lock().expect("not poisoned").clone();
     assert_eq!(seen, [(1, true), (2, false), (Latch::LARGE, false), (0, true)], "and synced");
@@ -173,13 +165,9 @@ fn operations_of_the_log_and_of_the_engine_complete_and_wake_the_owner() {
 
 #[test]
 fn dropping_the_pool_performs_all_submitted_operations() {
-    let (latch, pool, a, _) = stuck();
-    for number in 2..50 {
-        pool.submit(token(Owner::Wal, number), write(&a, number as u8));
-    }
-    latch.open();
+    let (latch, pool) = queued((2..50).map(|byte| ("a", byte)));
     drop(pool);
     let mut bytes = [0; 1];
-    latch.read(&a, 0, &mut bytes).expect("reads");
+    latch.read(&FileName::new("wal", "a"), 0, &mut bytes).expect("reads");
     assert_eq!(bytes, [49]);
 }

@@ -13,19 +13,15 @@ use crate::test_aids::skipped;
 
 /// A queue on a directory of its own, with the log file `wal/a` of 8 blocks; `None` where the
 /// kernel does not permit io_uring.
-fn rig(scratch: &tempfile::TempDir) -> Option<(Arc<FileDisk>, Uring, FileName)> {
+fn rig() -> Option<(tempfile::TempDir, Arc<FileDisk>, Uring, FileName)> {
+    let scratch = tempfile::tempdir().expect("a folder");
     let disk = Arc::new(FileDisk::open_with(scratch.path(), Default::default()).expect("opens"));
-    let uring = match Uring::new(disk.clone(), Box::new(|| {})) {
-        Ok(uring) => uring,
-        Err(error) => {
-            skipped(format!("no io_uring: {error}"));
-            return None;
-        }
-    };
+    let uring = Uring::new(disk.clone(), Box::new(|| {}));
+    let uring = uring.map_err(|error| skipped(format!("no io_uring: {error}"))).ok()?;
     let file = FileName::new("wal", "a");
     let create = DiskOp::Create { file: file.clone(), len: 8 * BLOCK as u64 };
     disk.perform(create).expect("creates");
-    Some((disk, uring, file))
+    Some((scratch, disk, uring, file))
 }
 
 fn write(file: &FileName, parts: &[(u64, usize, u8)], sync: bool) -> DiskOp {
@@ -39,6 +35,7 @@ fn token(number: u64) -> Token {
     Token { owner: Owner::Wal, number }
 }
 
+/// Waits for this many completions, and sorts them by their tokens.
 fn reap(uring: &Uring, count: usize) -> Vec<Completion> {
     let mut done = Vec::new();
     let start = Instant::now();
@@ -47,6 +44,7 @@ fn reap(uring: &Uring, count: usize) -> Vec<Completion> {
         uring.wait().expect("can be waited for");
         uring.reap(&mut done);
     }
+    done.sort_by_key(|completion| completion.token);
     done
 }
 
@@ -58,15 +56,13 @@ fn bytes(disk: &FileDisk, file: &FileName, blocks: usize) -> Vec<u8> {
 
 #[test]
 fn two_batches_are_in_flight_together() {
-    let scratch = tempfile::tempdir().expect("a folder");
-    let Some((disk, uring, file)) = rig(&scratch) else { return };
+    let Some((scratch, disk, uring, file)) = rig() else { return };
     for round in 0..50 {
         let (first, second) = (2 * round, 2 * round + 1);
         uring.submit(token(first), write(&file, &[(0, 1, 1), (2, 2, 2)], true));
         uring.submit(token(second), write(&file, &[(1, 1, 3), (4, 3, 4)], true));
         uring.kick();
-        let mut done = reap(&uring, 2);
-        done.sort_by_key(|completion| completion.token);
+        let done = reap(&uring, 2);
         let tokens: Vec<u64> = done.iter().map(|completion| completion.token.number).collect();
         assert_eq!(tokens, [first, second]);
         for completion in done {
@@ -80,8 +76,7 @@ fn two_batches_are_in_flight_together() {
 
 #[test]
 fn the_eventfd_announces_completions() {
-    let scratch = tempfile::tempdir().expect("a folder");
-    let Some((_, uring, file)) = rig(&scratch) else { return };
+    let Some((_scratch, _, uring, file)) = rig() else { return };
     let event = uring.event().expect("can be cloned");
     let rung = |event: &OwnedFd| rustix::io::read(event, &mut [0; 8][..]).is_ok();
     while rung(&event) {}
@@ -99,8 +94,7 @@ fn the_eventfd_announces_completions() {
 
 #[test]
 fn a_write_to_a_file_that_cannot_be_opened_fails_at_once() {
-    let scratch = tempfile::tempdir().expect("a folder");
-    let Some((_, uring, _)) = rig(&scratch) else { return };
+    let Some((_scratch, _, uring, _)) = rig() else { return };
     uring.submit(token(1), write(&FileName::new("wal", "never"), &[(0, 1, 1)], true));
     let done = reap(&uring, 1);
     let error = done[0].result.as_ref().expect_err("is missing");
@@ -111,15 +105,13 @@ fn a_write_to_a_file_that_cannot_be_opened_fails_at_once() {
 /// is not affected.
 #[test]
 fn a_failed_piece_fails_only_its_own_operation() {
-    let scratch = tempfile::tempdir().expect("a folder");
-    let Some((disk, uring, file)) = rig(&scratch) else { return };
+    let Some((_scratch, disk, uring, file)) = rig() else { return };
     // The kernel refuses offsets beyond the largest file size.
     let beyond = (i64::MAX as u64 / BLOCK as u64) - 1;
     uring.submit(token(1), write(&file, &[(0, 1, 1), (beyond, 1, 1)], true));
     uring.submit(token(2), write(&file, &[(1, 1, 2), (2, 1, 2)], true));
     uring.kick();
-    let mut done = reap(&uring, 2);
-    done.sort_by_key(|completion| completion.token);
+    let done = reap(&uring, 2);
     let error = done[0].result.as_ref().expect_err("cannot be written");
     assert_eq!(error.kind(), io::ErrorKind::FileTooLarge, "{error}");
     assert!(done[1].result.is_ok());
@@ -129,8 +121,7 @@ fn a_failed_piece_fails_only_its_own_operation() {
 /// A write that the file size limit cuts short is continued, and fails when nothing more fits.
 #[test]
 fn a_full_file_fails() {
-    let scratch = tempfile::tempdir().expect("a folder");
-    let Some((disk, uring, file)) = rig(&scratch) else { return };
+    let Some((_scratch, disk, uring, file)) = rig() else { return };
     if std::env::var_os(ALONE).is_none() {
         return run_alone("disk::uring::tests::a_full_file_fails");
     }
@@ -164,9 +155,8 @@ fn run_alone(test: &str) {
 
 #[test]
 fn dropping_the_queue_waits_for_all_submitted_operations() {
-    let scratch = tempfile::tempdir().expect("a folder");
     for kicked in [true, false] {
-        let Some((disk, uring, file)) = rig(&scratch) else { return };
+        let Some((_scratch, disk, uring, file)) = rig() else { return };
         for number in 0..40_u8 {
             let block = u64::from(number % 8);
             uring.submit(token(1), write(&file, &[(block, 1, 1)], false));
@@ -186,8 +176,7 @@ fn dropping_the_queue_waits_for_all_submitted_operations() {
 /// Submits more writes than the ring holds at once.
 #[test]
 fn a_full_ring_makes_room() {
-    let scratch = tempfile::tempdir().expect("a folder");
-    let Some((disk, uring, file)) = rig(&scratch) else { return };
+    let Some((_scratch, disk, uring, file)) = rig() else { return };
     for number in 0..200 {
         uring.submit(token(number), write(&file, &[(number % 8, 1, 5)], false));
     }
@@ -200,8 +189,7 @@ fn a_full_ring_makes_room() {
 /// More completions than the ring has room for, with an owner that never waits in the kernel.
 #[test]
 fn completions_that_overflow_the_ring_are_still_reaped() {
-    let scratch = tempfile::tempdir().expect("a folder");
-    let Some((_, uring, file)) = rig(&scratch) else { return };
+    let Some((_scratch, _, uring, file)) = rig() else { return };
     for number in 0..400 {
         uring.submit(token(number), write(&file, &[(number % 8, 1, 5)], false));
     }
@@ -233,8 +221,7 @@ fn short_and_interrupted_writes_are_continued() {
     const INTR: i32 = -4;
     const AGAIN: i32 = -11;
     const INVAL: i32 = -22;
-    let scratch = tempfile::tempdir().expect("a folder");
-    let Some((disk, _uring, file)) = rig(&scratch) else { return };
+    let Some((_scratch, disk, _uring, file)) = rig() else { return };
     let mut flight = flight(&disk, &file);
     let mut next = |result| {
         let piece = flight.returned(Piece::Write(1), result, &disk)?;
@@ -258,8 +245,7 @@ fn short_and_interrupted_writes_are_continued() {
 fn a_failed_piece_is_not_retried_and_fails_its_operation() {
     const IO: i32 = -5;
     const CANCELED: i32 = -125;
-    let scratch = tempfile::tempdir().expect("a folder");
-    let Some((disk, _uring, file)) = rig(&scratch) else { return };
+    let Some((_scratch, disk, _uring, file)) = rig() else { return };
     for first in [IO, CANCELED, 0] {
         let mut flight = flight(&disk, &file);
         assert_eq!(flight.returned(Piece::Write(0), first, &disk), None, "never retried");
@@ -295,8 +281,7 @@ fn a_piece_that_the_kernel_refuses_fails_its_operation_once_no_other_is_pending(
 #[test]
 fn a_write_to_a_full_disk_is_returned_together_with_all_writes_in_flight() {
     const FULL: i32 = -28;
-    let scratch = tempfile::tempdir().expect("a folder");
-    let Some((disk, _uring, file)) = rig(&scratch) else { return };
+    let Some((_scratch, disk, _uring, file)) = rig() else { return };
     let (mut first, mut second) = (flight(&disk, &file), flight(&disk, &file));
     assert_eq!(first.returned(Piece::Write(1), FULL, &disk), None, "it is not begun again here");
     second.doubt(first.full().expect("the disk is full"));
@@ -315,8 +300,7 @@ fn a_write_to_a_full_disk_is_returned_together_with_all_writes_in_flight() {
 
 #[test]
 fn a_write_that_keeps_getting_eagain_fails_after_limited_retries() {
-    let scratch = tempfile::tempdir().expect("a folder");
-    let Some((disk, _uring, file)) = rig(&scratch) else { return };
+    let Some((_scratch, disk, _uring, file)) = rig() else { return };
     let mut flight = flight(&disk, &file);
     let mut rounds = 0;
     while flight.returned(Piece::Write(0), -11, &disk).is_some() {

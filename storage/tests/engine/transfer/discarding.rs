@@ -8,8 +8,7 @@ use super::*;
 fn outdated(rng: &mut Rng) -> Pair {
     let mut pair = Pair::new(rng);
     pair.transfer(rng);
-    pair.rigs[0].absorb(rng);
-    pair.rigs[0].checkpoint();
+    pair.rigs[0].advance(1, rng);
     pair.link.clear();
     pair.shipped = None;
     pair

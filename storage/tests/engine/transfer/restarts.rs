@@ -1,8 +1,6 @@
 //! Tests that a transfer continues after a restart of either side, and that its files do not stay
 //! for ever.
 
-use std::sync::Arc;
-
 use holdfast_core::id::RevSub;
 use holdfast_core::store::{Batch, Mark};
 use holdfast_storage::disk::{BLOCK, Disk, FileName};
@@ -15,11 +13,7 @@ impl Pair {
     /// Kills the receiver or cuts its power, and opens its engine again.
     pub(super) fn restart_receiver(&mut self, loses_power: bool, rng: &mut Rng) {
         let receiver = &mut self.rigs[1];
-        let under_way = receiver.ops.drain(..).map(|(_, op)| op).collect();
-        match loses_power {
-            true => receiver.disk = Arc::new(receiver.disk.crash(under_way, rng)),
-            false => receiver.disk.kill(under_way, rng),
-        }
+        receiver.interrupt(loses_power, rng);
         let (disk, options) = (receiver.disk.clone(), options(rng.next()));
         receiver.engine = Engine::rescue(disk, identity(2), options, &|_| false).expect("it opens");
         self.link.clear();
@@ -49,6 +43,11 @@ impl Pair {
             self.step_in_order();
         }
         self.bytes
+    }
+
+    fn send_steps(&mut self, steps: u64) -> usize {
+        let mut left = 0..steps;
+        self.send_until(|_| left.next().is_none())
     }
 
     /// Sends and installs the checkpoint. Returns the bytes that were sent.
@@ -140,13 +139,11 @@ fn a_transfer_completes_despite_power_cuts_and_new_checkpoints_in_any_order() {
         let rng = &mut Rng::new(seed);
         let mut pair = Pair::new(rng);
         for _ in 0..6 {
-            let mut left = rng.below(60);
-            pair.send_until(|_| left.checked_sub(1).map(|rest| left = rest).is_none());
+            pair.send_steps(rng.below(60));
             pair.restart_receiver(rng.chance(50), rng);
             if rng.chance(50) {
                 pair.rigs[0].kill(rng);
-                pair.rigs[0].absorb(rng);
-                pair.rigs[0].checkpoint();
+                pair.rigs[0].advance(1, rng);
             }
         }
         pair.rigs[0].perform_all();
@@ -166,11 +163,7 @@ fn a_newer_checkpoint_of_a_restarted_sender_continues_with_the_same_files() {
         pair.restart_receiver(false, rng);
         pair.rigs[0].kill(rng);
         add_keys(&mut pair.rigs[0], 1, rng);
-        let mut left = steps;
-        let second = pair.send_until(|_| {
-            left -= 1;
-            left < 0
-        });
+        let second = pair.send_steps(steps);
         pair.restart_receiver(false, rng);
         pair.rigs[0].perform_all();
         let sent = first + second + pair.finish();
@@ -192,8 +185,7 @@ fn a_large_snapshot_that_was_complete_is_checked_and_not_sent_again() {
     while pair.shipped.is_none() {
         if !pair.rigs[1].ops.is_empty() && pair.link.is_empty() {
             periods += 1;
-            let events = pair.rigs[0].tick(&mut pair.link);
-            pair.note(events);
+            pair.tick(0);
             while !pair.link.is_empty() {
                 let (to, message) = pair.link.remove(0);
                 pair.deliver(to, message);
@@ -227,8 +219,7 @@ fn received_data_that_was_damaged_before_a_restart_is_sent_again() {
 fn a_member_without_its_key_index_resumes_a_transfer_after_a_restart() {
     let rng = &mut Rng::new(64);
     let mut pair = large(600, rng);
-    pair.rigs[1].absorb(rng);
-    pair.rigs[1].checkpoint();
+    pair.rigs[1].advance(1, rng);
     let pages = pair.rigs[1].disk.find(".pages");
     pair.rigs[1].disk.remove(&pages);
     pair.restart_receiver(false, rng);

@@ -10,8 +10,7 @@ use super::{Pair, RECEIVER};
 /// A pair whose sender has begun to send a file of many chunks.
 fn sending(rng: &mut Rng) -> Pair {
     let mut pair = Pair::new(rng);
-    (0..600).for_each(|_| pair.rigs[0].absorb(rng));
-    pair.rigs[0].checkpoint();
+    pair.rigs[0].advance(600, rng);
     pair.ship(5);
     pair
 }
@@ -37,8 +36,7 @@ fn widest_window(pair: &mut Pair, round_trips_per_period: u32, rng: &mut Rng) ->
         widest = widest.max(pair.chunks - before);
         complete_all(pair);
         if step % (2 * round_trips_per_period) == 0 {
-            let events = pair.rigs[0].tick(&mut pair.link);
-            pair.note(events);
+            pair.tick(0);
         }
         if pair.shipped.is_some() {
             break;
@@ -94,8 +92,7 @@ fn a_slow_link_carries_each_chunk_once_unless_it_loses_one() {
                     complete_all(&mut pair);
                 }
             }
-            let events = pair.rigs[0].tick(&mut pair.link);
-            pair.note(events);
+            pair.tick(0);
             if pair.shipped.is_some() {
                 break;
             }

@@ -6,7 +6,7 @@ use holdfast_core::store::Fault;
 use holdfast_storage::tree::{PageRef, Tree};
 use proptest::prelude::*;
 
-use super::{Model, Op, apply, assert_empty, assert_same, key, op};
+use super::{Model, Op, apply, assert_same, key, op, remove_all};
 
 type Pages = Vec<[u8; 4096]>;
 
@@ -69,10 +69,7 @@ proptest! {
             model.insert(key.clone(), (b"after".to_vec(), true));
         }
         assert_same(&loaded, &model, &probes);
-        for key in model.keys() {
-            prop_assert!(loaded.remove(key));
-        }
-        assert_empty(loaded);
+        remove_all(loaded, model.keys());
     }
 
     #[test]
@@ -110,11 +107,8 @@ proptest! {
     }
 }
 
-fn two_levels() -> (Pages, PageRef) {
-    with_values_from(0)
-}
-
-fn with_values_from(first: u32) -> (Pages, PageRef) {
+/// A tree of two levels, whose values count up from `first`.
+fn two_levels(first: u32) -> (Pages, PageRef) {
     let mut tree = Tree::new();
     for n in 0..900u32 {
         tree.insert(format!("key-{n:05}").as_bytes(), &(first + n).to_le_bytes(), true);
@@ -128,7 +122,7 @@ fn cause(pages: &[[u8; 4096]], root: PageRef) -> String {
 
 #[test]
 fn misplaced_or_missing_pages_and_wrong_roots_are_faults() {
-    let (pages, root) = two_levels();
+    let (pages, root) = two_levels(0);
     assert!(pages.len() > 3);
     let mut swapped = pages.clone();
     swapped.swap(1, 2);
@@ -154,7 +148,7 @@ fn slot_and_value(page: &[u8; 4096], index: usize) -> (usize, usize) {
 #[test]
 fn a_separator_that_does_not_separate_is_a_fault() {
     for change in [1, -1] {
-        let (mut pages, mut root) = two_levels();
+        let (mut pages, mut root) = two_levels(0);
         let last = pages.last_mut().expect("the root");
         let (_, value) = slot_and_value(last, 1);
         assert!(last[value - 1].is_ascii_digit(), "the separator's last byte is in the heap");
@@ -166,14 +160,14 @@ fn a_separator_that_does_not_separate_is_a_fault() {
 
 #[test]
 fn a_wrong_live_count_is_a_fault() {
-    let (mut pages, mut root) = two_levels();
+    let (mut pages, mut root) = two_levels(0);
     let last = pages.last_mut().expect("the root");
     let (_, value) = slot_and_value(last, 0);
     last[value + 8] += 1;
     reseal(&mut pages, &mut root);
     assert_eq!(cause(&pages, root), "page 0 is not the child that entry 0 describes");
 
-    let (mut pages, mut root) = two_levels();
+    let (mut pages, mut root) = two_levels(0);
     pages[0][24] += 1;
     reseal(&mut pages, &mut root);
     assert!(cause(&pages, root).contains(" live, header says "));
@@ -181,8 +175,8 @@ fn a_wrong_live_count_is_a_fault() {
 
 #[test]
 fn an_intact_page_of_an_older_checkpoint_is_a_fault() {
-    let (pages, root) = two_levels();
-    let (older, _) = with_values_from(1);
+    let (pages, root) = two_levels(0);
+    let (older, _) = two_levels(1);
     let mut mixed = pages;
     mixed[0] = older[0];
     assert!(cause(&mixed, root).starts_with("refers to page 0 with checksum"));

@@ -5,7 +5,7 @@ use std::sync::mpsc;
 
 use holdfast_storage::tree::{Root, Tree};
 
-use super::assert_empty;
+use super::{assert_empty, remove_all};
 
 fn key(n: u64) -> Vec<u8> {
     format!("/registry/leases/ns-{:03}/name-{n:08}", n % 100).into_bytes()
@@ -62,10 +62,7 @@ fn readers_keep_their_published_version_while_the_writer_continues() {
             }
         }
     });
-    for n in 0..KEYS {
-        assert!(tree.remove(&key(n)));
-    }
-    assert_empty(tree);
+    remove_all(tree, (0..KEYS).map(key));
 }
 
 #[test]

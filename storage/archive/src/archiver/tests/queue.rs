@@ -13,20 +13,11 @@ fn away() -> (bool, bool) {
 
 /// A leader that has archived the first entry.
 fn begun() -> (Place, Member) {
-    let mut place = Place::default();
-    place.append(1);
+    let mut place = Place::with_log(1, 1);
     let mut leader = Member::new(0, &place);
-    idle(&mut place, &mut leader, 4);
+    leader.idle(&mut place, true, 4, 1);
     assert_eq!(place.stretches(), [(1, 1)]);
     (place, leader)
-}
-
-/// Runs a leader for some seconds in which the log does not grow.
-fn idle(place: &mut Place, leader: &mut Member, seconds: u64) {
-    for _ in 0..seconds {
-        place.seconds += 1;
-        leader.turn(place, true, &mut well);
-    }
 }
 
 #[test]
@@ -48,7 +39,7 @@ fn entries_before_the_checkpoint_are_read_from_the_log_after_a_restart() {
         leader.turn(&mut place, true, &mut away);
     }
     let mut leader = leader.restarted(301, &place);
-    idle(&mut place, &mut leader, 2);
+    leader.idle(&mut place, true, 2, 1);
     assert_eq!((place.stretches(), leader.archiver.counts().gaps), (vec![(1, 301)], 0));
     assert_eq!(leader.purged, 300, "the log is released, except for the anchor");
     for revision in 2..=301 {
@@ -66,11 +57,11 @@ fn a_follower_archives_the_entries_that_the_leader_no_longer_has() {
     old.turn(&mut place, true, &mut away);
     // The new leader has received a snapshot.
     let mut new = Member::new(20, &place);
-    idle(&mut place, &mut new, 2);
+    new.idle(&mut place, true, 2, 1);
     assert_eq!(place.stretches(), [(1, 1), (31, 31)]);
     for _ in 0..40 {
         place.append(2);
-        idle(&mut place, &mut new, 1);
+        new.idle(&mut place, true, 1, 1);
         old.turn(&mut place, false, &mut well);
     }
     assert_eq!(place.stretches().len(), 1);
@@ -96,7 +87,7 @@ fn a_gap_before_a_snapshot_is_reported_once() {
     (0..30).for_each(|_| place.append(1));
     place.put_base(place.moment(31));
     let mut leader = Member { purged: 30, ..Member::new(31, &place) };
-    idle(&mut place, &mut leader, 150);
+    leader.idle(&mut place, true, 150, 1);
     assert!(matches!(leader.archiver.take_gap(), Some(Gap::After(end)) if end.at.index.0 == 1));
     assert_eq!(leader.archiver.counts().gaps, 1);
 }
@@ -132,9 +123,9 @@ fn an_emptied_or_replaced_archive_begins_again() {
         }
         for _ in 0..PACE.look.as_secs() + 4 {
             (0..u8::from(is_busy)).for_each(|_| place.append(2));
-            idle(&mut place, &mut leader, 1);
+            leader.idle(&mut place, true, 1, 1);
         }
-        idle(&mut place, &mut leader, 2);
+        leader.idle(&mut place, true, 2, 1);
         assert_eq!(place.restore(), Some(place.log.len() as u64));
         assert_eq!(leader.archiver.timeline(), Some(Timeline(1 + u32::from(is_replaced))));
         assert_eq!(leader.archiver.take_gap(), Some(Gap::Emptied));
@@ -149,7 +140,7 @@ fn a_snapshot_that_is_due_does_not_hide_that_the_archive_was_emptied() {
     (0..100).for_each(|_| place.append(1));
     (0..2).for_each(|_| leader.turn(&mut place, true, &mut well));
     assert_eq!((place.restore(), leader.archiver.take_gap()), (Some(101), None));
-    idle(&mut place, &mut leader, 10);
+    leader.idle(&mut place, true, 10, 1);
     assert_eq!((leader.archiver.take_gap(), place.owners.len()), (Some(Gap::Emptied), 1));
 }
 
@@ -158,7 +149,7 @@ fn rare_writes_share_an_object() {
     let (mut place, mut leader) = begun();
     for _ in 0..12 {
         place.append(1);
-        idle(&mut place, &mut leader, 7);
+        leader.idle(&mut place, true, 7, 1);
     }
     let inventory = place.inventory();
     assert_eq!((inventory.logs().len(), inventory.completions().len()), (3, 1));
@@ -185,12 +176,12 @@ fn failed_deletes_are_counted_and_delay_no_write() {
     (0..20).for_each(|_| run(&mut place, &mut leader, true));
     assert_eq!(place.restore(), Some(127));
     let expired = leader.archiver.counts().failed_deletes;
-    idle(&mut place, &mut leader, 110);
+    leader.idle(&mut place, true, 110, 1);
     assert!(
         leader.archiver.counts().failed_deletes > expired && place.inventory().bases().len() > 1
     );
     place.refuses_deletes = false;
-    idle(&mut place, &mut leader, 110);
+    leader.idle(&mut place, true, 110, 1);
     assert_eq!(place.inventory().bases().len(), 1);
 }
 
@@ -202,7 +193,7 @@ fn clocks_that_jump_back_during_a_listing_remove_nothing_early() {
     while place.seconds < 110 {
         place.ahead = if place.seconds < 50 { 0 } else { 7_200 };
         (0..3).for_each(|_| place.append(1));
-        idle(&mut place, &mut leader, 1);
+        leader.idle(&mut place, true, 1, 1);
     }
     let inventory = place.inventory();
     assert!(
@@ -215,7 +206,7 @@ fn clocks_that_jump_back_during_a_listing_remove_nothing_early() {
         place.objects[&inventory.logs().last().unwrap().name.to_string()].clone();
     place.put(last.name, last.bytes, log_object);
     leader.archiver.done(place.now(), Done::Listed(Ok(place.listed(None))));
-    idle(&mut place, &mut leader, 5);
+    leader.idle(&mut place, true, 5, 1);
     assert_eq!(place.inventory().bases()[0].name, inventory.bases()[0].name);
 }
 
@@ -223,14 +214,14 @@ fn clocks_that_jump_back_during_a_listing_remove_nothing_early() {
 fn only_a_leader_with_a_majority_records_that_the_archive_is_complete() {
     let (mut place, mut leader) = begun();
     let complete = |place: &Place| place.inventory().stretches()[0].last.time;
-    idle(&mut place, &mut leader, 1000);
+    leader.idle(&mut place, true, 1000, 1);
     assert!(place.time().since(complete(&place)) <= 12_000);
     leader.archiver.stop();
     leader.turn(&mut place, true, &mut well);
     assert_eq!((complete(&place), leader.archiver.delays_stop()), (place.time(), false));
     let cut_off = place.time();
     leader.has_majority = false;
-    idle(&mut place, &mut leader, 100);
+    leader.idle(&mut place, true, 100, 1);
     assert_eq!((complete(&place), place.inventory().completions().len()), (cut_off, 1));
 }
 
@@ -287,25 +278,19 @@ fn the_snapshot_of_another_member_does_not_hide_that_the_archive_was_emptied() {
     place.append(2);
     // The next log object is written before the next check of the archive's end.
     leader.archiver.next_look = place.now() + PACE.look;
-    idle(&mut place, &mut leader, 20);
+    leader.idle(&mut place, true, 20, 1);
     assert_eq!((place.restore(), leader.archiver.counts().gaps), (Some(8), 1));
 }
 
 #[test]
 fn a_follower_that_cannot_date_its_state_continues_the_snapshot_of_another_member() {
-    let mut place = Place::default();
-    (0..10).for_each(|_| place.append(1));
+    let mut place = Place::with_log(10, 1);
     let mut follower = Member { purged: 0, ..Member::new(10, &place) };
-    let mut pass = |place: &mut Place, seconds: u64| {
-        for _ in 0..seconds {
-            place.seconds += 1;
-            follower.turn(place, false, &mut well);
-        }
-        place.restore()
-    };
-    assert_eq!(pass(&mut place, 40), None);
+    follower.idle(&mut place, false, 40, 1);
+    assert_eq!(place.restore(), None);
     place.put_base(Moment { time: Time(0), ..place.moment(5) });
-    assert_eq!(pass(&mut place, 15), Some(10));
+    follower.idle(&mut place, false, 15, 1);
+    assert_eq!(place.restore(), Some(10));
 }
 
 #[test]
