@@ -50,6 +50,8 @@ struct Runner {
     now: Instant,
     /// Events that are written but not published, while the script holds publications back.
     held: Option<Vec<Event>>,
+    /// What the present command has printed.
+    lines: Vec<String>,
 }
 
 /// The streams that have something to send, each once, by id.
@@ -65,24 +67,24 @@ impl Runner {
             hub.open(WatchStreamId(stream), Instant(0));
         }
         ready(&mut hub);
-        Runner { store, hub, budget: Budget::unbounded(), now: Instant(0), held: None }
+        let (budget, now) = (Budget::unbounded(), Instant(0));
+        Runner { store, hub, budget, now, held: None, lines: Vec::new() }
     }
 
-    fn run(&mut self, command: &str) -> String {
+    fn run(&mut self, command: &str) -> Vec<String> {
         let mut words: Vec<&str> = command.split_whitespace().collect();
         let name = words.remove(0);
         let stream = WatchStreamId(if words.contains(&"s2") { 2 } else { 1 });
         words.retain(|word| !["s1", "s2"].contains(word));
         match name {
+            // `options` is a script's first command, so the replaced runner has no state yet.
+            "options" => *self = Runner::new(options(&words)),
             "put" => self.write(words.iter().map(|word| put(word)).collect()),
             "delete" => self.write(words.iter().map(|word| Write::Delete(range(word))).collect()),
             "txn" => self.write(words.iter().map(|word| change(word)).collect()),
-            "hold" => {
-                self.held.get_or_insert_default();
-                String::new()
-            }
+            "hold" => _ = self.held.get_or_insert_default(),
             "lose" => {
-                self.held.take().map_or(String::new(), |lost| format!("lost {}\n", lost.len()))
+                self.lines.extend(self.held.take().map(|lost| format!("lost {}", lost.len())))
             }
             "publish" => {
                 let events = self.held.take().expect("the script holds something");
@@ -110,96 +112,79 @@ impl Runner {
             "budget" => {
                 let [keys, bytes] = [0, 1].map(|at| words[at].parse().expect("a number"));
                 self.budget = Budget::new(keys, bytes);
-                String::new()
             }
-            "open" => {
-                self.hub.open(stream, self.now);
-                String::new()
-            }
-            "close" => {
-                self.hub.close(stream);
-                String::new()
-            }
+            "open" => self.hub.open(stream, self.now),
+            "close" => self.hub.close(stream),
             _ => panic!("unknown command {command}"),
         }
+        std::mem::take(&mut self.lines)
     }
 
     /// Compacts the store. The watch streams get the state from before the compaction, as they do
     /// from an edge.
-    fn compact(&mut self, revision: Revision) -> String {
+    fn compact(&mut self, revision: Revision) {
         let (before, first) = (self.store.clone(), self.store.mark().compacted);
         self.store.compact(revision);
-        if self.held.is_some() {
-            return String::new();
+        if self.held.is_none() {
+            self.publish(Vec::new());
+            self.hub.keep(before, first, self.now);
         }
-        let said = self.publish(Vec::new());
-        self.hub.keep(before, first, self.now);
-        said
     }
 
-    fn write(&mut self, writes: Vec<Write>) -> String {
+    fn write(&mut self, writes: Vec<Write>) {
         let events = self.store.write(&writes);
         match &mut self.held {
-            Some(held) => {
-                held.extend(events);
-                String::new()
-            }
+            Some(held) => held.extend(events),
             None => self.publish(events),
         }
     }
 
-    fn publish(&mut self, events: Vec<Event>) -> String {
+    fn publish(&mut self, events: Vec<Event>) {
         self.hub.published(events, self.store.mark());
         match self.hub.is_announcing() {
-            true => "announcing\n".to_owned(),
+            true => self.lines.push("announcing".to_owned()),
             false => self.ready(),
         }
     }
 
     /// Matches watchers to some of the changes that were published without their events.
-    fn announce(&mut self) -> String {
+    fn announce(&mut self) {
         let mut budget = self.budget;
         self.hub.announce(&self.store, &mut budget).expect("the store is healthy");
-        let more = if self.hub.is_announcing() { "announcing\n" } else { "" };
-        more.to_owned() + &self.ready()
+        self.lines.extend(self.hub.is_announcing().then(|| "announcing".to_owned()));
+        self.ready();
     }
 
-    fn request(&mut self, stream: WatchStreamId, request: WatchRequest) -> String {
+    fn request(&mut self, stream: WatchStreamId, request: WatchRequest) {
         self.hub.request(stream, request, &self.store);
         ready(&mut self.hub);
-        String::new()
     }
 
-    fn ready(&mut self) -> String {
-        let ready = ready(&mut self.hub);
-        if ready.is_empty() {
-            return String::new();
-        }
-        let names: Vec<String> = ready.iter().map(WatchStreamId::to_string).collect();
-        format!("ready {}\n", names.join(" "))
+    fn ready(&mut self) {
+        let names: Vec<String> = ready(&mut self.hub).iter().map(ToString::to_string).collect();
+        self.lines.extend((!names.is_empty()).then(|| format!("ready {}", names.join(" "))));
     }
 
-    fn poll(&mut self, stream: WatchStreamId, once: bool) -> String {
-        let mut text = String::new();
+    fn poll(&mut self, stream: WatchStreamId, once: bool) {
         loop {
             let mut out = Vec::new();
             let mut budget = self.budget;
             match self.hub.poll(stream, &self.store, &mut budget, &mut out) {
-                Ok(()) => out.iter().for_each(|response| tell(response, &mut text)),
-                Err(fault) => writeln!(text, "fault: {fault}").expect("strings take text"),
+                Ok(()) => out.iter().for_each(|response| tell(response, &mut self.lines)),
+                Err(fault) => self.lines.push(format!("fault: {fault}")),
             }
             let more = ready(&mut self.hub).contains(&stream);
             if once && more {
-                text.push_str("more\n");
+                self.lines.push("more".to_owned());
             }
             if once || !more {
-                return text;
+                return;
             }
         }
     }
 }
 
-fn tell(response: &WatchResponse, text: &mut String) {
+fn tell(response: &WatchResponse, lines: &mut Vec<String>) {
     let mut line = format!("#{} {}", response.id, response.revision);
     for (flag, name) in [
         (response.created, " created"),
@@ -216,15 +201,12 @@ fn tell(response: &WatchResponse, text: &mut String) {
     if !response.cancel_reason.is_empty() {
         write!(line, " \"{}\"", response.cancel_reason).expect("strings take text");
     }
+    lines.push(line);
     for event in &response.events {
         let kind = if event.delete { "delete" } else { "put" };
-        write!(line, "\n  {kind} {}", show(&event.kv)).expect("strings take text");
-        if let Some(prev) = &event.prev_kv {
-            write!(line, " (was {})", show(prev)).expect("strings take text");
-        }
+        let prev = event.prev_kv.as_ref().map(|prev| format!(" (was {})", show(prev)));
+        lines.push(format!("  {kind} {}{}", show(&event.kv), prev.unwrap_or_default()));
     }
-    text.push_str(&line);
-    text.push('\n');
 }
 
 /// Prints an encoded pair and its revision.
@@ -281,9 +263,9 @@ fn create(words: &[&str]) -> WatchCreate {
     }
 }
 
-fn options(words: &str) -> HubOptions {
+fn options(words: &[&str]) -> HubOptions {
     let mut options = HubOptions::default();
-    for (name, value) in words.split_whitespace().filter_map(|word| word.split_once('=')) {
+    for (name, value) in words.iter().filter_map(|word| word.split_once('=')) {
         let value: usize = value.parse().expect("a number");
         match name {
             "log_bytes" => options.log_bytes = value,
@@ -302,13 +284,6 @@ fn options(words: &str) -> HubOptions {
 fn watch_scripts_print_their_expected_output() {
     runner::check(&["watch"], 23, || {
         let mut runner = Runner::new(HubOptions::default());
-        move |command: &str| {
-            if let Some(words) = command.strip_prefix("options ") {
-                // `options` is a script's first command, so the replaced runner has no state yet.
-                runner = Runner::new(options(words));
-                return Ok(Vec::new());
-            }
-            Ok(runner.run(command).lines().map(str::to_owned).collect())
-        }
+        move |command: &str| Ok(runner.run(command))
     });
 }

@@ -111,11 +111,11 @@ impl World {
         let command = Command::new(RequestId::default(), self.who.clone(), op);
         let mut out = Applied::default();
         let at = self.next_position();
-        let before = state_hash(&self.store).map_err(|fault| fault.to_string())?;
+        let before = state_hash(&self.store);
         let applied = self.machine.apply(at, &command, &mut self.store, &mut out);
         applied.map_err(|fault| fault.to_string())?;
         assert_eq!(self.store.mark().applied, at, "every command moves the applied position");
-        let after = state_hash(&self.store).map_err(|fault| fault.to_string())?;
+        let after = state_hash(&self.store);
         self.machine.end_entry(at, &mut self.store);
         assert_eq!(machine::stored_bytes(&self.store), self.machine.stored_bytes());
         let mut lines = match out.result {
@@ -198,10 +198,10 @@ impl World {
     }
 
     fn slice(&mut self) -> Printed {
-        let before = state_hash(&self.store).map_err(|fault| fault.to_string())?;
+        let before = state_hash(&self.store);
         let pending = self.machine.compaction_pending();
         let finished = self.machine.compact_slice(&mut self.store);
-        let after = state_hash(&self.store).map_err(|fault| fault.to_string())?;
+        let after = state_hash(&self.store);
         assert_eq!(before, after, "a physical compaction cannot be seen");
         Ok(vec![match finished {
             Some(revision) => format!("compacted to {revision}"),

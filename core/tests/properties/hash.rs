@@ -42,6 +42,12 @@ impl Member {
         self.accept(Op::DeleteRange(DeleteRange { keys, prev_kv: false }));
     }
 
+    fn hash_all(&self, step: Budget) -> u32 {
+        let mut hash = HashAll::new(&self.store).expect("can be read");
+        while !hash.step(&self.store, &mut step.clone()).expect("can be read") {}
+        hash.finish()
+    }
+
     fn revision(&self) -> i64 {
         self.store.mark().revision.0
     }
@@ -218,11 +224,7 @@ fn hash_kv_refuses_unreadable_revisions_and_the_full_hash_covers_the_tables() {
     assert_eq!(HashKv::new(&world.store, 8).err(), Some(Rejection::Compacted));
     assert!(HashKv::new(&world.store, 9).is_ok());
     assert_eq!(HashKv::new(&world.store, 22).err(), Some(Rejection::FutureRevision));
-    let all = |world: &Member, step: usize| {
-        let mut hash = HashAll::new(&world.store).expect("can be read");
-        while !hash.step(&world.store, &mut Budget::new(step, 1 << 20)).expect("can be read") {}
-        hash.finish()
-    };
+    let all = |world: &Member, step: usize| world.hash_all(Budget::new(step, 1 << 20));
     let before = all(&world, 1000);
     assert_eq!(before, all(&world, 2));
     world.carry_out();
@@ -234,11 +236,7 @@ fn hash_kv_refuses_unreadable_revisions_and_the_full_hash_covers_the_tables() {
 /// Commands that members write into the log by themselves do not change the hash.
 #[test]
 fn the_hash_depends_only_on_what_clients_have_stored() {
-    let hash = |world: &Member| {
-        let mut hash = HashAll::new(&world.store).expect("can be read");
-        while !hash.step(&world.store, &mut Budget::unbounded()).expect("can be read") {}
-        hash.finish()
-    };
+    let hash = |world: &Member| world.hash_all(Budget::unbounded());
     let mut world = Member::new(Limits::default());
     world.store.absorb(&mut machine::genesis(&[response::Member {
         id: MemberId(1),

@@ -82,12 +82,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 /// Does one step on the lessor and on the model, and compares every answer.
-fn both(
-    lessor: &mut Lessor,
-    model: &mut Model,
-    ms: &mut u64,
-    step: Step,
-) -> Result<(), TestCaseError> {
+fn both(lessor: &mut Lessor, model: &mut Model, ms: &mut u64, step: Step) {
     let now = Instant(*ms * 1_000_000);
     match step {
         Step::Wait(more) => *ms += more,
@@ -118,21 +113,20 @@ fn both(
             lessor.revoked(LeaseId(id));
             model.leases.retain(|lease| lease.id != id);
         }
-        Step::Renew(id) => prop_assert_eq!(lessor.renew(now, LeaseId(id)), model.renew(*ms, id)),
+        Step::Renew(id) => assert_eq!(lessor.renew(now, LeaseId(id)), model.renew(*ms, id)),
         Step::Remaining(id) => {
             let lease = model.leases.iter().find(|lease| lease.id == id);
             let left = lease.map(|lease| TimeLeft {
                 seconds: (lease.deadline.saturating_sub(*ms) / 1000) as i64,
                 ttl: lease.ttl,
             });
-            prop_assert_eq!(lessor.remaining(now, LeaseId(id)), left);
+            assert_eq!(lessor.remaining(now, LeaseId(id)), left);
         }
         Step::Expired(max) => {
             let expired = lessor.expired(now, max).into_iter().map(|lease| lease.id);
-            prop_assert_eq!(expired.collect::<Vec<_>>(), model.expired(*ms, max));
+            assert_eq!(expired.collect::<Vec<_>>(), model.expired(*ms, max));
         }
     }
-    Ok(())
 }
 
 proptest! {
@@ -140,41 +134,27 @@ proptest! {
 
     #[test]
     fn the_lessor_answers_like_its_model(steps in prop::collection::vec(step(), 1..120)) {
-        live(steps)?;
+        live(steps);
     }
 }
 
-fn live(steps: Vec<Step>) -> Result<(), TestCaseError> {
+fn live(steps: Vec<Step>) {
     let mut lessor = Lessor::new();
     let (mut model, mut ms) = (Model::default(), 1000);
     for step in steps {
-        both(&mut lessor, &mut model, &mut ms, step)?;
-        prop_assert_eq!(lessor.is_primary(), model.primary);
+        both(&mut lessor, &mut model, &mut ms, step);
+        assert_eq!(lessor.is_primary(), model.primary);
         let open = model.leases.iter().filter(|lease| !lease.reported);
         let reported = model.leases.iter().filter(|lease| lease.reported).count();
-        prop_assert_eq!(lessor.reported(), reported);
+        assert_eq!(lessor.reported(), reported);
         let next = open.map(|lease| lease.deadline).min();
         let next = next.map_or(Instant::NEVER, |ms| Instant(ms * 1_000_000));
-        prop_assert_eq!(lessor.deadline(), next);
+        assert_eq!(lessor.deadline(), next);
     }
-    Ok(())
 }
 
 #[cfg(feature = "mutants")]
 #[test]
 fn the_model_notices_every_lessor_mutant() {
-    use holdfast_core::support::mutant;
-    use proptest::test_runner::TestRunner;
-
-    for number in [57, 58] {
-        let config =
-            ProptestConfig { max_shrink_iters: 0, failure_persistence: None, ..<_>::default() };
-        let strategy = prop::collection::vec(step(), 1..120);
-        let outcome = TestRunner::new(config).run(&strategy, |steps| {
-            mutant::activate(number);
-            live(steps)
-        });
-        mutant::activate(0);
-        assert!(outcome.is_err(), "mutant {number} went unnoticed");
-    }
+    crate::assert_noticed(&[57, 58], prop::collection::vec(step(), 1..120), live);
 }

@@ -18,3 +18,21 @@ mod reads;
 mod state_hash;
 mod strategy;
 mod watch;
+
+/// Asserts that a test fails for some of these random inputs under each of the planted bugs.
+#[cfg(feature = "mutants")]
+fn assert_noticed<S: proptest::strategy::Strategy>(bugs: &[u16], inputs: S, test: fn(S::Value)) {
+    use holdfast_core::support::mutant;
+    use proptest::test_runner::{Config, TestRunner};
+
+    for &number in bugs {
+        let config = Config { max_shrink_iters: 0, failure_persistence: None, ..<_>::default() };
+        let outcome = TestRunner::new(config).run(&inputs, |input| {
+            mutant::activate(number);
+            test(input);
+            Ok(())
+        });
+        mutant::activate(0);
+        assert!(outcome.is_err(), "mutant {number} went unnoticed");
+    }
+}

@@ -71,6 +71,6 @@ impl Member {
     }
 
     pub(crate) fn hash(&self) -> u64 {
-        state_hash(&self.store).expect("memory does not fail")
+        state_hash(&self.store)
     }
 }

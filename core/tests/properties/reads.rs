@@ -147,8 +147,7 @@ impl World {
     }
 
     fn apply(&mut self, op: Op) -> Result<Applied, Fault> {
-        let (id, identity) = (RequestId::default(), Identity::default());
-        let command = Command::new(id, identity, op);
+        let command = Command::new(RequestId::default(), Identity::default(), op);
         let at = Position::new(self.store.mark().applied.index.0 + 1, 1);
         let mut out = Applied::default();
         self.machine.apply(at, &command, &mut self.store, &mut out).map(|()| out)
@@ -162,6 +161,16 @@ impl World {
         let keys = KeyRange::from_wire(put(keys.start).key, put(keys.end).key);
         let delete = DeleteRange { keys, prev_kv: false };
         self.apply(Op::DeleteRange(delete)).expect("memory does not fail");
+    }
+
+    fn scan(&self, asked: &Range) -> RangeScan {
+        RangeScan::new(&self.store, asked).expect("a valid read")
+    }
+
+    /// Finishes a scan in steps that each have this budget.
+    fn finish(&self, mut scan: RangeScan, step: Budget) -> RangeAnswer {
+        while !scan.step(&self.store, &mut step.clone()).expect("readable") {}
+        scan.into_answer()
     }
 
     /// The sum of the rows and records that `work` looks at.
@@ -198,16 +207,9 @@ fn all() -> Range {
 fn the_cost_of_a_read_is_proportional_to_what_it_needs() {
     let world = World::with_keys(5000);
     assert_eq!(world.cost(&Range { limit: 10, ..all() }), (11, 10), "the limit, and one for more");
-    assert_eq!(
-        world.cost(&Range { count_only: true, ..all() }),
-        (0, 0),
-        "the index knows the count"
-    );
-    assert_eq!(
-        world.cost(&Range { keys_only: true, ..all() }),
-        (5000, 0),
-        "keys come from the index"
-    );
+    let (count, keys) = (Range { count_only: true, ..all() }, Range { keys_only: true, ..all() });
+    assert_eq!(world.cost(&count), (0, 0), "the index knows the count");
+    assert_eq!(world.cost(&keys), (5000, 0), "keys come from the index");
     let last = Range { order: SortOrder::Descend, limit: 1, ..all() };
     assert_eq!(world.cost(&last), (2, 1), "the index knows where the last keys begin");
     let newest = Range { target: SortTarget::Mod, ..last };
@@ -240,10 +242,9 @@ fn a_scan_that_continues_on_a_newer_view_finds_keys_that_were_deleted_meanwhile(
     let mut world = World::with_keys(30);
     world.delete(0..10);
     let expected = range(&world.store, &all(), None);
-    let mut scan = RangeScan::new(&world.store, &all()).expect("a valid read");
+    let scan = world.scan(&all());
     world.delete(10..20);
-    while !scan.step(&world.store, &mut Budget::new(3, 1000)).expect("readable") {}
-    assert_eq!(Ok(scan.into_answer()), expected);
+    assert_eq!(Ok(world.finish(scan, Budget::new(3, 1000))), expected);
 }
 
 /// The pages of the list are read from three members in turn, and keys are deleted and created meanwhile.
@@ -261,13 +262,9 @@ fn a_paged_list_at_one_revision_costs_the_same_for_each_key_at_ten_times_the_siz
             world.apply(Op::Put(Put { key, ..put(0) })).expect("memory does not fail");
             let rest = KeyRange { start: put(first).key, end: RangeEnd::Open };
             let asked = Range { revision, limit: 20, ..Range::of(rest) };
-            let scan = RangeScan::new(&world.store, &asked).expect("a valid read");
-            let mut scan = scan.with_lists(&members[page % 3]);
-            cost +=
-                world.work(
-                    |store| while !scan.step(store, &mut Budget::new(7, 999)).expect("readable") {},
-                );
-            let answer = scan.into_answer();
+            let (scan, mut answer) = (world.scan(&asked), RangeAnswer::default());
+            let scan = scan.with_lists(&members[page % 3]);
+            cost += world.work(|_| answer = world.finish(scan, Budget::new(7, 999)));
             assert_eq!((answer.count as usize, answer.more), (keys - first, first + 20 < keys));
             assert!(keys_of(&answer).into_iter().eq((first..first + 20).map(|key| put(key).key)));
         }
@@ -284,11 +281,9 @@ fn the_second_page_of_a_list_reuses_the_count_of_a_first_page_at_the_newest_revi
         [(0, 0), (20, newest)].map(|(first, revision)| {
             let rest = KeyRange { start: put(first).key, end: RangeEnd::Open };
             let asked = Range { revision, limit: 20, ..Range::of(rest) };
-            let scan = RangeScan::new(&world.store, &asked).expect("a valid read");
-            let (mut scan, mut budget) = (scan.with_lists(&lists), Budget::unbounded());
-            let cost =
-                world.work(|store| while !scan.step(store, &mut budget).expect("readable") {});
-            assert_eq!(scan.into_answer().count as usize, keys - first);
+            let (scan, mut count) = (world.scan(&asked).with_lists(&lists), 0);
+            let cost = world.work(|_| count = world.finish(scan, Budget::unbounded()).count);
+            assert_eq!(count as usize, keys - first);
             world.delete(500 + first..501 + first);
             cost
         })
@@ -333,18 +328,16 @@ fn every_revision_of_a_key_with_many_versions_is_read_correctly() {
         expected.push((world.store.mark().revision.0, range(&world.store, &one, None)));
     }
     for (revision, expected) in expected {
-        let mut scan =
-            RangeScan::new(&world.store, &Range { revision, ..one.clone() }).expect("readable");
-        let keys = 1 + revision as usize % 200;
-        while !scan.step(&world.store, &mut Budget::new(keys, usize::MAX)).expect("readable") {}
-        assert_eq!(Ok(scan.into_answer()), expected, "r{revision}");
+        let scan = world.scan(&Range { revision, ..one.clone() });
+        let step = Budget::new(1 + revision as usize % 200, usize::MAX);
+        assert_eq!(Ok(world.finish(scan, step)), expected, "r{revision}");
     }
 }
 
 #[test]
 fn each_step_of_a_read_stays_within_its_budget() {
     let world = World::with_keys(100);
-    let mut scan = RangeScan::new(&world.store, &all()).expect("a valid read");
+    let mut scan = world.scan(&all());
     let mut slices = 0;
     loop {
         world.store.rows.set(0);
@@ -370,24 +363,20 @@ fn pairs_come_in_key_order_whatever_order_they_are_read_in() {
         world.put(turn * 7919 % KEYS);
     }
     for order in [SortOrder::None, SortOrder::Descend] {
-        let asked = Range { order, ..all() };
-        let mut scan = RangeScan::new(&world.store, &asked).expect("a valid read");
-        while !scan.step(&world.store, &mut Budget::new(997, usize::MAX)).expect("readable") {}
-        let kvs = scan.into_answer().kvs;
-        let keys = kvs.iter().map(|kv| KeyValue::decode(kv).expect("a pair").key.to_vec());
+        let scan = world.scan(&Range { order, ..all() });
+        let keys = keys_of(&world.finish(scan, Budget::new(997, usize::MAX)));
         let mut expected: Vec<_> = (0..KEYS).map(|key| format!("{key:05}").into_bytes()).collect();
         if order == SortOrder::Descend {
             expected.reverse();
         }
-        assert!(keys.eq(expected), "{order:?}");
+        assert!(keys == expected, "{order:?}");
     }
 }
 
 #[test]
 fn a_scan_that_continues_on_newer_views_fails_once_a_compaction_passes_its_revision() {
     let mut world = World::with_keys(100);
-    let mut scan =
-        RangeScan::new(&world.store, &Range { revision: 50, ..all() }).expect("readable");
+    let mut scan = world.scan(&Range { revision: 50, ..all() });
     assert_eq!(scan.step(&world.store, &mut Budget::new(7, 1000)), Ok(false));
     world.apply(Op::Compact { revision: Revision(50) }).expect("memory does not fail");
     assert_eq!(scan.step(&world.store, &mut Budget::new(7, 1000)), Ok(false));
@@ -400,7 +389,7 @@ fn a_scan_that_continues_on_newer_views_fails_once_a_compaction_passes_its_revis
 fn a_scan_that_continues_on_newer_views_keeps_its_revision() {
     let mut world = World::with_keys(20);
     let expected = range(&world.store, &all(), None);
-    let mut scan = RangeScan::new(&world.store, &all()).expect("a valid read");
+    let mut scan = world.scan(&all());
     let mut key = 0;
     while !scan.step(&world.store, &mut Budget::new(1, 1)).expect("readable") {
         key += 1;
@@ -414,16 +403,12 @@ fn a_point_read_looks_at_one_row_and_keeps_its_revision_on_newer_views() {
     let mut world = World::with_keys(20);
     let one = |key: usize| Range { keys: KeyRange::single(put(key).key), ..all() };
     assert_eq!((world.cost(&one(7)), world.cost(&one(99))), ((1, 1), (1, 0)));
-    let begun = [7, 99].map(|key| {
-        let scan = RangeScan::new(&world.store, &one(key)).expect("a valid read");
-        (scan, range(&world.store, &one(key), None))
-    });
+    let begun = [7, 99].map(|key| (world.scan(&one(key)), range(&world.store, &one(key), None)));
     for key in [7, 99] {
         world.put(key);
     }
-    for (mut scan, expected) in begun {
-        while !scan.step(&world.store, &mut Budget::new(1, 1)).expect("readable") {}
-        assert_eq!(Ok(scan.into_answer()), expected);
+    for (scan, expected) in begun {
+        assert_eq!(Ok(world.finish(scan, Budget::new(1, 1))), expected);
     }
 }
 
@@ -455,7 +440,7 @@ fn a_fault_during_apply_is_reported_and_leaves_the_store_unchanged() {
 }
 
 fn if_mod_then(op: TxnOp) -> Txn {
-    let keys = KeyRange { start: Bytes::from_static(b"0"), end: RangeEnd::Open };
+    let keys = all().keys;
     let compare = Compare { keys, result: CompareResult::Greater, target: CompareTarget::Mod(1) };
     Txn { compares: vec![compare], success: vec![op], failure: Vec::new() }
 }
@@ -477,13 +462,8 @@ fn reads_give_the_same_answers_with_any_memory_budget_as_with_none() {
     ];
     for max in [1, 3000, 64 << 10, 1 << 20, 1 << 30] {
         let memory = AnswerMemory::new(max);
-        let mut going: VecDeque<_> = reads
-            .iter()
-            .map(|asked| {
-                let scan = RangeScan::new(&world.store, asked).expect("a valid read");
-                (asked, scan.with_memory(Some(memory.hold())))
-            })
-            .collect();
+        let begin = |asked| (asked, world.scan(asked).with_memory(Some(memory.hold())));
+        let mut going: VecDeque<_> = reads.iter().map(begin).collect();
         let (mut starved, mut turns) = (0, 0);
         while let Some((asked, mut scan)) = going.pop_front() {
             turns += 1;
@@ -506,10 +486,8 @@ fn a_repeated_list_is_shared_and_never_stale() {
     let mut world = World::with_keys(3000);
     let lists = ListCache::new(1 << 20, 800);
     let read = |world: &World, keys| {
-        let scan = RangeScan::new(&world.store, &all()).expect("a valid read");
-        let mut scan = scan.with_lists(&lists);
-        while !scan.step(&world.store, &mut Budget::new(keys, usize::MAX)).expect("readable") {}
-        let answer = scan.into_answer();
+        let scan = world.scan(&all()).with_lists(&lists);
+        let answer = world.finish(scan, Budget::new(keys, usize::MAX));
         assert_eq!(answer, range(&world.store, &all(), None).expect("readable"));
         let mut places: Vec<_> = answer.kvs.chunks().iter().map(|chunk| chunk.as_ptr()).collect();
         places.sort_unstable();
@@ -609,8 +587,7 @@ fn an_answer_holds_its_memory_until_its_chunks_are_gone() {
     let world = World::with_keys(20_000);
     let memory = AnswerMemory::new(8 << 20);
     let sorted = Range { target: SortTarget::Mod, order: SortOrder::Ascend, ..all() };
-    let scan = RangeScan::new(&world.store, &sorted).expect("a valid read");
-    let mut scan = scan.with_memory(Some(memory.hold()));
+    let mut scan = world.scan(&sorted).with_memory(Some(memory.hold()));
     assert_eq!(scan.step(&world.store, &mut Budget::unbounded()), Ok(true));
     assert!(memory.used() >= 20_000 * 64, "what was found is counted too");
     let answer = scan.into_answer();

@@ -79,8 +79,7 @@ impl Client {
     /// the right pairs.
     fn take(&mut self, response: WatchResponse, hub: Revision, store: &NaiveStore) {
         self.pieces.push(response);
-        let pieces = &self.pieces;
-        if pieces.last().expect("just pushed").fragment {
+        if self.pieces.last().expect("just pushed").fragment {
             assert!(self.create.fragment, "W4: pieces for a client that did not agree");
             return;
         }
@@ -169,11 +168,8 @@ impl Model {
         self.owed.push_back(Owed::Created(id, hub));
         // If the watcher starts at the present, `got` is set when the answer to its creation
         // arrives.
-        let got = 0;
-        let (created, compacted, pieces) = (false, false, Vec::new());
-        let mut client = Client { create, next, got, created, compacted, pieces };
-        client.create.start = client.create.start.max(0);
-        self.watchers.insert(id, client);
+        let (got, created, compacted, pieces) = (0, false, false, Vec::new());
+        self.watchers.insert(id, Client { create, next, got, created, compacted, pieces });
     }
 
     fn receive(&mut self, response: WatchResponse, hub: Revision, store: &NaiveStore) {
@@ -284,17 +280,8 @@ fn watch_create() -> impl Strategy<Value = (WatchCreate, i8)> {
     (keys, flags, id, start).prop_map(|(keys, flags, id, start)| {
         let [progress_notify, no_put, no_delete, prev_kv, fragment] = flags;
         let (no_put, no_delete) = (no_put && no_delete, no_delete && !prev_kv);
-        let create = WatchCreate {
-            id,
-            keys,
-            start: 0,
-            progress_notify,
-            no_put,
-            no_delete,
-            prev_kv,
-            fragment,
-        };
-        (create, start)
+        let create = WatchCreate { id, keys, progress_notify, ..WatchCreate::default() };
+        (WatchCreate { no_put, no_delete, prev_kv, fragment, ..create }, start)
     })
 }
 
@@ -326,27 +313,24 @@ fn options() -> impl Strategy<Value = Setting> {
     let bounds = (1..5usize, 1..400usize, 0..2000usize, 1..6usize, 1..4usize, 20..200usize);
     let budget = (1..40usize, 1..800usize).prop_map(|(keys, bytes)| Budget::new(keys, bytes));
     let catchup = (1..4usize, prop::sample::select(&[0, 8, 1000]), any::<bool>());
-    (bounds.prop_map(hub_options), catchup, budget).prop_map(
-        |(options, (catchup_watchers, search_rows, has_loads), budget)| {
-            (HubOptions { catchup_watchers, search_rows, ..options }, budget, has_loads)
-        },
-    )
-}
-
-fn hub_options(
-    (revisions, bytes, log, responses, runs, fragment): (usize, usize, usize, usize, usize, usize),
-) -> HubOptions {
-    HubOptions {
-        progress_interval: Duration::from_secs(300),
-        fragment_bytes: 64 + fragment,
-        catchup_revisions: revisions,
-        catchup_bytes: bytes,
-        log_bytes: log,
-        stream_responses_max: responses,
-        queue_runs_max: runs,
-        seed: 1,
-        ..HubOptions::default()
-    }
+    (bounds, catchup, budget).prop_map(|(bounds, catchup, budget)| {
+        let (revisions, bytes, log, responses, runs, fragment) = bounds;
+        let (catchup_watchers, search_rows, has_loads) = catchup;
+        let options = HubOptions {
+            progress_interval: Duration::from_secs(300),
+            fragment_bytes: 64 + fragment,
+            catchup_revisions: revisions,
+            catchup_bytes: bytes,
+            catchup_watchers,
+            search_rows,
+            log_bytes: log,
+            stream_responses_max: responses,
+            queue_runs_max: runs,
+            seed: 1,
+            ..HubOptions::default()
+        };
+        (options, budget, has_loads)
+    })
 }
 
 struct World {
@@ -539,19 +523,6 @@ fn live(options: Setting, steps: Vec<Step>) {
 #[cfg(feature = "mutants")]
 #[test]
 fn the_model_notices_every_watch_mutant() {
-    use holdfast_core::support::mutant;
-    use proptest::test_runner::TestRunner;
-
-    for number in [44, 45, 47, 71] {
-        let config =
-            ProptestConfig { max_shrink_iters: 0, failure_persistence: None, ..<_>::default() };
-        let strategy = (options(), prop::collection::vec(step(), 1..150));
-        let outcome = TestRunner::new(config).run(&strategy, |(options, steps)| {
-            mutant::activate(number);
-            live(options, steps);
-            Ok(())
-        });
-        mutant::activate(0);
-        assert!(outcome.is_err(), "mutant {number} went unnoticed");
-    }
+    let inputs = (options(), prop::collection::vec(step(), 1..150));
+    crate::assert_noticed(&[44, 45, 47, 71], inputs, |(options, steps)| live(options, steps));
 }

@@ -22,7 +22,7 @@ struct Cluster(World);
 
 impl Cluster {
     fn new(members: u64) -> Cluster {
-        let mut world = World::new(members, Limits::default(), false);
+        let mut world = World::new(members, 0, Limits::default(), false);
         world.run(Duration::from_secs(5));
         Cluster(world)
     }
@@ -195,7 +195,7 @@ fn a_duplicate_read_index_request_confirms_no_later_reads() {
 #[test]
 fn a_snapshot_is_shipped_in_the_term_that_its_sender_led() {
     let limits = Limits { checkpoint_entries: 3, catchup_entries: 1, ..Limits::default() };
-    let mut cluster = Cluster(World::new(3, limits, false));
+    let mut cluster = Cluster(World::new(3, 0, limits, false));
     cluster.0.run(Duration::from_secs(5));
     let leader = cluster.leader();
     let [behind, other] = cluster.0.others(leader)[..] else { panic!("there are three members") };

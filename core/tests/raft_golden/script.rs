@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use holdfast_core::api::alarm::AlarmOp;
-use holdfast_core::api::membership::MemberChange;
+use holdfast_core::api::membership::{MemberChange, PeerRefusal};
 use holdfast_core::api::request::{Ask, DeleteRange, KeyRange, Op, Put, RangeEnd};
 use holdfast_core::api::response::AlarmKind;
 use holdfast_core::api::status::Role;
@@ -18,7 +18,7 @@ use holdfast_core::node::input::Input;
 use holdfast_core::store::View;
 
 use super::show;
-use super::world::{World, odd_entry};
+use super::world::{Slot, World, odd_entry};
 use crate::runner::Printed;
 
 /// A script's cluster, and its open requests with the commands that have made them.
@@ -32,15 +32,10 @@ impl Script {
     pub(crate) fn command(&mut self, line: &str) -> Printed {
         let words: Vec<&str> = line.split_whitespace().collect();
         let (name, rest) = words.split_first().ok_or("an empty command")?;
-        if *name == "cluster" {
-            self.world = Some(cluster(rest)?);
-            return Ok(self.told());
-        }
         match *name {
+            "cluster" => self.world = Some(cluster(rest)?),
             "put" | "read" | "grant" | "keepalive" | "ttl" | "transfer" | "del" | "compact"
-            | "raise" | "clear" | "revoke" | "move" => {
-                self.request(name, rest)?;
-            }
+            | "raise" | "clear" | "revoke" | "move" => self.request(name, rest)?,
             "add" | "promote" | "update" | "remove" => self.change(name, rest)?,
             "caught-up" | "differs" | "unreadable" | "leases" => self.takeover(name, rest)?,
             "join" | "force" => self.join(name, rest)?,
@@ -75,8 +70,9 @@ impl Script {
             }
             "elect" => self.elect(member(rest.first())?)?,
             "idle" => self.world()?.idle(member(rest.first())?),
-            "cut" | "heal" | "crash" | "refused" | "start" | "lose" | "copy" | "restore"
-            | "full" | "expel" | "fence" => self.fault(name, rest)?,
+            "heal" => self.world()?.heal(),
+            "cut" | "crash" | "refused" | "start" | "lose" | "copy" | "restore" | "full"
+            | "expel" | "fence" => self.fault(name, rest)?,
             "hold" | "release" | "flush" | "fail" => self.hold(name, rest)?,
             _ => return Err("no such command".to_owned()),
         }
@@ -84,7 +80,7 @@ impl Script {
     }
 
     fn takeover(&mut self, name: &str, rest: &[&str]) -> Result<(), String> {
-        let (id, world) = (member_of(rest)?, self.world()?);
+        let (id, world) = (member(rest.first())?, self.world()?);
         match name {
             "caught-up" => world.give(id, Input::EtcdsCaughtUp),
             "differs" => world.give(id, Input::DiffersFromEtcd),
@@ -124,13 +120,13 @@ impl Script {
     }
 
     fn request(&mut self, name: &str, rest: &[&str]) -> Result<(), String> {
-        let member = member(rest.first())?;
+        let asked = member(rest.first())?;
         let rest = rest.get(1..).unwrap_or_default();
         let lease = |at: usize| number(rest.get(at)).map(|id| LeaseId(id as i64));
         let asks = match name {
             "put" => rest.iter().map(|pair| put(pair)).collect::<Result<Vec<Ask>, String>>()?,
             "read" => vec![Ask::ReadIndex],
-            "move" => vec![Ask::MoveLeader { to: member_of(rest)? }],
+            "move" => vec![Ask::MoveLeader { to: member(rest.first())? }],
             "del" => {
                 let key = rest.first().ok_or("which key?")?.to_string();
                 let end = rest.get(1).map_or(String::new(), ToString::to_string);
@@ -144,7 +140,7 @@ impl Script {
             "raise" | "clear" => {
                 let corrupt = rest.get(1) == Some(&"corrupt");
                 let kind = if corrupt { AlarmKind::Corrupt } else { AlarmKind::NoSpace };
-                let member = member_of(rest)?;
+                let member = member(rest.first())?;
                 vec![Ask::Propose(Op::Alarm(match name {
                     "raise" => AlarmOp::Raise { member, kind, automatic: false },
                     _ => AlarmOp::Clear { member, kind },
@@ -160,10 +156,10 @@ impl Script {
             _ => vec![Ask::TransferLeadership],
         };
         let each = asks.len() > 1 || name == "put";
-        let ids = self.world()?.ask(member, asks);
+        let ids = self.world()?.ask(asked, asks);
         for (at, id) in ids.into_iter().enumerate() {
             let of = if each { rest[at..=at].join(" ") } else { rest.join(" ") };
-            self.waiting.insert(id, format!("{member} {name} {of}").trim_end().to_owned());
+            self.waiting.insert(id, format!("{asked} {name} {of}").trim_end().to_owned());
         }
         Ok(())
     }
@@ -232,10 +228,6 @@ impl Script {
 
     fn fault(&mut self, name: &str, rest: &[&str]) -> Result<(), String> {
         let world = self.world()?;
-        if name == "heal" {
-            world.heal();
-            return Ok(());
-        }
         let id = member(rest.first())?;
         match (name, rest.get(1)) {
             ("cut", Some(_)) => world.cut(id, member(rest.get(1))?),
@@ -246,13 +238,15 @@ impl Script {
                 self.waiting.retain(|request, _| request.member != id);
             }
             ("refused", None) => world.refused(id),
-            ("refused", Some(_)) => world.refused_to(id, member(rest.get(1))?),
-            ("expel", _) => world.expel(id, member(rest.get(1))?),
-            ("full", how) => world.tell_space(id, how == Some(&"on")),
+            ("refused", Some(_)) => world.tell(member(rest.get(1))?, Input::Ended { peer: id }),
+            ("expel", _) => {
+                let why = PeerRefusal::Removed;
+                world.tell(member(rest.get(1))?, Input::Refused { peer: id, why });
+            }
+            ("full", how) => world.tell(id, Input::Space { full: how == Some(&"on") }),
             ("fence", how) => {
                 let misplacement = (how == Some(&"on")).then(|| "the folder is gone".to_owned());
-                world.give(id, Input::Folder { misplacement });
-                world.run_until_idle();
+                world.tell(id, Input::Folder { misplacement });
             }
             ("copy", _) => {
                 let slot = world.slot(id)?;
@@ -317,14 +311,13 @@ impl Script {
     fn show(&mut self) -> Printed {
         let world = self.world()?;
         world.assert_equal_states();
-        let line = |(id, status): (MemberId, Option<_>)| match status {
+        let line = |(id, slot): (&MemberId, &Slot)| match &slot.node {
             None => format!("{id} down"),
-            Some(status) => {
-                let revision = world.slots[&id].published.mark().revision;
-                format!("{id} {} {revision}", show::status(&status))
+            Some(node) => {
+                format!("{id} {} {}", show::status(&node.status()), slot.published.mark().revision)
             }
         };
-        Ok(world.statuses().into_iter().map(line).collect())
+        Ok(world.slots.iter().map(line).collect())
     }
 
     /// The published keys of a member.
@@ -351,10 +344,9 @@ impl Script {
 
 fn cluster(words: &[&str]) -> Result<World, String> {
     let (members, options) = words.split_first().ok_or("how many?")?;
-    let spacing = Duration::ZERO;
     let mut limits = Limits {
         batches_in_flight_max: 2,
-        batch_spacing: spacing,
+        batch_spacing: Duration::ZERO,
         // Disables ageing, or scripts that wait would be cluttered with disk reads of aged entries.
         ageing_period: Duration::MAX,
         ..Limits::default()
@@ -373,9 +365,7 @@ fn cluster(words: &[&str]) -> Result<World, String> {
             "quota" => limits.quota_bytes = Some(value),
             "unsaved" => limits.unsaved_bytes_max = value,
             "sticky" => limits.sticky_no_space = value == 1,
-            "note" => {
-                limits.lease_checkpoint_interval = Some(Duration::from_secs(value));
-            }
+            "note" => limits.lease_checkpoint_interval = Some(Duration::from_secs(value)),
             "slice" => limits.apply_slice_keys = value as usize,
             "timeout" => limits.request_timeout = Duration::from_millis(value),
             "entry" => limits.entry_bytes_max = value as usize,
@@ -385,11 +375,7 @@ fn cluster(words: &[&str]) -> Result<World, String> {
             _ => return Err(format!("option `{name}`")),
         }
     }
-    Ok(World::with_etcds(number(Some(members))?, etcds, limits, tells))
-}
-
-fn member_of(words: &[&str]) -> Result<MemberId, String> {
-    member(words.first())
+    Ok(World::new(number(Some(members))?, etcds, limits, tells))
 }
 
 fn member(word: Option<&&str>) -> Result<MemberId, String> {
@@ -408,20 +394,11 @@ fn duration(word: &str) -> Result<Duration, String> {
 }
 
 fn put(pair: &str) -> Result<Ask, String> {
-    let long = |(key, len): (&str, &str)| -> Result<(String, String), String> {
-        let len = len.parse().map_err(|_| "a length is wanted")?;
-        Ok((key.to_owned(), "x".repeat(len)))
-    };
-    let ignore_value = pair.ends_with('=');
     let (key, value) = match (pair.split_once('='), pair.split_once('*')) {
-        (Some((key, value)), _) => (key.to_owned(), value.to_owned()),
-        (None, Some(pair)) => long(pair)?,
+        (Some((key, value)), _) => (key, value.to_owned()),
+        (None, Some((key, len))) => (key, "x".repeat(number(Some(&len))? as usize)),
         (None, None) => return Err("a put is key=value or key*length".to_owned()),
     };
-    Ok(Ask::Propose(Op::Put(Put {
-        key: key.into(),
-        value: value.into(),
-        ignore_value,
-        ..Put::default()
-    })))
+    let (key, value, ignore_value) = (key.to_owned().into(), value.into(), pair.ends_with('='));
+    Ok(Ask::Propose(Op::Put(Put { key, value, ignore_value, ..Put::default() })))
 }

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use holdfast_core::api::kv::KeyValue;
-use holdfast_core::api::membership::{PeerRefusal, Started, Version};
+use holdfast_core::api::membership::{Started, Version};
 use holdfast_core::api::rejection::Rejection;
 use holdfast_core::api::request::{Ask, Identity, Op, Request, TakeoverOp};
 use holdfast_core::api::response::{Member, Response};
-use holdfast_core::api::status::{Role, Status};
+use holdfast_core::api::status::Role;
 use holdfast_core::entry::codec;
 use holdfast_core::entry::command::Command;
 use holdfast_core::id::{Incarnation, LeaseId, MemberId, RequestId, RevSub, Term};
@@ -83,11 +83,7 @@ pub(crate) struct World {
 }
 
 impl World {
-    pub(crate) fn new(members: u64, limits: Limits, tells: bool) -> World {
-        World::with_etcds(members, 0, limits, tells)
-    }
-
-    pub(crate) fn with_etcds(members: u64, etcds: u64, limits: Limits, tells: bool) -> World {
+    pub(crate) fn new(members: u64, etcds: u64, limits: Limits, tells: bool) -> World {
         let ids: Vec<MemberId> = (1..=members).map(MemberId).collect();
         let genesis: Vec<Member> = ids
             .iter()
@@ -172,10 +168,9 @@ impl World {
         ids
     }
 
-    /// Tells a member whether its disk is full, so that the log cannot grow.
-    pub(crate) fn tell_space(&mut self, id: MemberId, full: bool) {
-        let slot = self.slots.get_mut(&id).expect("a member of the cluster");
-        slot.inbox.push_back(Input::Space { full });
+    /// Gives a member an input. The cluster then works until it is at rest.
+    pub(crate) fn tell(&mut self, id: MemberId, input: Input) {
+        self.give(id, input);
         self.run_until_idle();
     }
 
@@ -235,8 +230,7 @@ impl World {
     pub(crate) fn cut(&mut self, a: MemberId, b: MemberId) {
         self.cut.extend([(a, b), (b, a)]);
         self.give(a, Input::Disconnected { peer: b });
-        self.give(b, Input::Disconnected { peer: a });
-        self.run_until_idle();
+        self.tell(b, Input::Disconnected { peer: a });
     }
 
     pub(crate) fn isolate(&mut self, id: MemberId) {
@@ -260,11 +254,6 @@ impl World {
 
     pub(crate) fn is_cut(&self, a: MemberId, b: MemberId) -> bool {
         self.cut.contains(&(a, b))
-    }
-
-    pub(crate) fn statuses(&self) -> Vec<(MemberId, Option<Status>)> {
-        let status = |slot: &Slot| slot.node.as_ref().map(|node| node.status());
-        self.slots.iter().map(|(id, slot)| (*id, status(slot))).collect()
     }
 
     /// Adds a key to a member's data that no log entry has put there.
@@ -299,7 +288,7 @@ impl World {
         let mut seen = BTreeMap::new();
         for slot in self.slots.values().filter(|slot| slot.node.is_some()) {
             let applied = slot.published.mark().applied;
-            let hash = state_hash(&slot.published).expect("a memory store has no faults");
+            let hash = state_hash(&slot.published);
             let first = *seen.entry(applied).or_insert(hash);
             assert_eq!(first, hash, "states differ at {applied}");
             let told = slot.node.as_ref().map(|node| node.status().applied);
@@ -313,8 +302,7 @@ impl World {
                 message.entries.iter_mut().filter(|it| codec::original_of(&it.data).is_some());
             odd.for_each(|entry| entry.data = odd_entry(self.etcds.contains(&to)));
         }
-        let Some(slot) = self.slots.get_mut(&to) else { return };
-        if slot.node.is_some() {
+        if let Some(slot) = self.slots.get_mut(&to).filter(|slot| slot.node.is_some()) {
             slot.inbox.push_back(input);
         }
     }
@@ -345,18 +333,6 @@ impl World {
         self.run_until_idle();
     }
 
-    /// Makes the member `id` believe that the process of `gone` has ended.
-    pub(crate) fn refused_to(&mut self, gone: MemberId, id: MemberId) {
-        self.give(id, Input::Ended { peer: gone });
-        self.run_until_idle();
-    }
-
-    /// A peer refuses a member's connection, because that member was removed.
-    pub(crate) fn expel(&mut self, peer: MemberId, removed: MemberId) {
-        self.give(removed, Input::Refused { peer, why: PeerRefusal::Removed });
-        self.run_until_idle();
-    }
-
     fn turn(&mut self, id: MemberId) {
         let mut out = Output::default();
         let slot = self.slots.get_mut(&id).expect("a member of the cluster");
@@ -375,9 +351,7 @@ impl World {
         for effect in out.effects {
             assert!(!(replied && matches!(effect, Effect::Publish { .. })), "publish, then reply");
             replied |= matches!(effect, Effect::Reply { .. });
-            if let Some(line) = show::effect(id, &effect, self.trace) {
-                self.lines.push(line);
-            }
+            self.lines.extend(show::effect(id, &effect, self.trace));
             self.act(id, effect);
         }
     }
@@ -507,10 +481,8 @@ impl World {
     /// Makes a staged snapshot the state, unless that is held back.
     pub(crate) fn install(&mut self, id: MemberId) {
         let slot = self.slots.get_mut(&id).expect("a member of the cluster");
-        if slot.disk.hold_install {
-            return;
-        }
-        if let Some((meta, hard_state)) = slot.disk.held_install.take() {
+        let disk = &mut slot.disk;
+        if let Some((meta, hard_state)) = disk.held_install.take_if(|_| !disk.hold_install) {
             slot.store = slot.disk.install(&meta, hard_state);
             self.give(id, Input::Installed { meta });
         }
@@ -527,14 +499,7 @@ pub(crate) fn odd_entry(is_for_etcd: bool) -> bytes::Bytes {
 
 impl Slot {
     fn fresh(genesis: &Saved, now: Instant, birth: u64) -> Slot {
-        Slot {
-            store: genesis.store.clone(),
-            published: genesis.store.clone(),
-            disk: Disk::new(genesis.clone()),
-            now,
-            birth,
-            ..Slot::default()
-        }
+        Slot { disk: Disk::new(genesis.clone()), now, birth, ..Slot::default() }
     }
 
     fn is_due(&self) -> bool {
