@@ -44,7 +44,7 @@ struct Alone {
     checkpoint_warnings: usize,
 }
 
-fn start(disk: &Arc<SimDisk>, run: u64, now: Instant) -> Driver {
+pub(crate) fn config(run: u64) -> BootConfig {
     let member = response::Member {
         id: MemberId(1),
         name: String::from("alone"),
@@ -52,7 +52,7 @@ fn start(disk: &Arc<SimDisk>, run: u64, now: Instant) -> Driver {
         client_urls: Vec::new(),
         is_learner: false,
     };
-    let config = BootConfig {
+    BootConfig {
         cluster: ClusterId(1),
         member: MemberId(1),
         incarnation: Incarnation(run),
@@ -71,8 +71,11 @@ fn start(disk: &Arc<SimDisk>, run: u64, now: Instant) -> Driver {
         accepted_copy: None,
         archives: false,
         advertised: None,
-    };
-    let booted = boot(disk.clone(), &config, now).unwrap_or_else(|fault| panic!("{fault}"));
+    }
+}
+
+fn start(disk: &Arc<SimDisk>, run: u64, now: Instant) -> Driver {
+    let booted = boot(disk.clone(), &config(run), now).unwrap_or_else(|fault| panic!("{fault}"));
     Driver::new(booted, now)
 }
 
@@ -118,18 +121,11 @@ impl Alone {
 
     fn ask(&mut self, ask: Ask) -> Result<Response, Rejection> {
         self.asked += 1;
-        let id = RequestId {
-            member: MemberId(1),
-            incarnation: Incarnation(self.run),
-            sequence: self.asked,
-        };
+        let (member, incarnation) = (MemberId(1), Incarnation(self.run));
+        let id = RequestId { member, incarnation, sequence: self.asked };
         let deadline = self.now + Duration::from_secs(7);
-        self.inbox.push(DriverInput::Core(Input::Request(Request {
-            id,
-            identity: Identity::default(),
-            ask,
-            deadline,
-        })));
+        let request = Request { id, identity: Identity::default(), ask, deadline };
+        self.inbox.push(DriverInput::Core(Input::Request(request)));
         for _ in 0..1_000 {
             self.turn();
             if let Some(reply) = self.driver.output.replies.drain(..).find(|reply| reply.id == id) {

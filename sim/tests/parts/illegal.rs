@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use holdfast_sim::clients::history::lock;
 use holdfast_sim::clients::history::lock::Lock;
-use holdfast_sim::clients::history::register::{Action, Verdict, parse, search};
+use holdfast_sim::clients::history::register::{Access, Action, Verdict, parse, search};
 
 /// The files of a folder, with their contents.
 fn histories(folder: &str) -> Vec<(PathBuf, String)> {
@@ -80,12 +80,7 @@ fn operation_histories_of_a_real_register_are_legal() {
             let invoked = 1_000 + 10 * n - rng.below(40);
             let returned = Some(1_000 + 10 * n + rng.below(40));
             let client = n % 8;
-            accesses.push(holdfast_sim::clients::history::register::Access {
-                client,
-                action,
-                invoked,
-                returned,
-            });
+            accesses.push(Access { client, action, invoked, returned });
         }
         assert_eq!(search(&accesses), Verdict::Legal, "round {round}");
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_core::id::{ClusterId, Incarnation, MemberId};
+use holdfast_core::id::MemberId;
 use holdfast_core::time::Instant;
 use holdfast_member::driver::recovery::{BootConfig, boot};
 use holdfast_sim::config::SeedConfig;
@@ -12,20 +12,12 @@ use holdfast_storage::disk::{Disk, DiskOp, MemoryDisk};
 fn a_member_that_has_joined_etcd_starts_with_a_lost_log_and_waits_for_its_entries() {
     let (drawn, disk) = (SeedConfig::draw(0), Arc::new(MemoryDisk::new()));
     let config = |run| BootConfig {
-        cluster: ClusterId(1),
         member: MemberId(2),
-        incarnation: Incarnation(run),
-        boot_id: 1,
         limits: drawn.limits.clone(),
-        seed: run,
         genesis: Vec::new(),
         wal: drawn.wal_options(),
         engine: drawn.engine_options(run),
-        force_new: false,
-        raise: Default::default(),
-        accepted_copy: None,
-        archives: false,
-        advertised: None,
+        ..crate::full_disk::config(run)
     };
     boot(disk.clone(), &config(1), Instant(1)).expect("the first start works");
     for (file, _) in disk.list("wal").expect("the disk works") {

@@ -6,7 +6,7 @@ use holdfast_testkit::{Client, Cluster, Compare, Error, Keys, Put, Txn, simulate
 use tokio::time::sleep;
 
 /// Retries a transaction that is safe to carry out twice.
-async fn write(client: &Client, txn: Txn) {
+pub(super) async fn write(client: &Client, txn: Txn) {
     while client.txn(txn.clone()).await.is_err() {
         sleep(Duration::from_millis(100)).await;
     }

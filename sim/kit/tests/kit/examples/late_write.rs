@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use holdfast_testkit::{Client, Cluster, Compare, Put, Relation, Txn, simulate};
+use holdfast_testkit::{Cluster, Compare, Put, Relation, Txn, simulate};
 use tokio::time::sleep;
+
+use super::crash::write;
 
 const STEPS: u8 = 20;
 
@@ -15,12 +17,6 @@ fn plain(step: u8) -> Txn {
 /// The fix: each attempt is valid only until a later step is written.
 fn only_forward(step: u8) -> Txn {
     plain(step).when(Compare::value("progress", Relation::Less, [step]))
-}
-
-async fn write(client: &Client, txn: Txn) {
-    while client.txn(txn.clone()).await.is_err() {
-        sleep(Duration::from_millis(100)).await;
-    }
 }
 
 async fn report_progress(cluster: Cluster, report: fn(u8) -> Txn) {
