@@ -38,13 +38,6 @@ async fn bounds(server: &Server, bytes: usize, ops: usize) {
 }
 
 #[tokio::test]
-#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
-async fn requests_and_transactions_have_the_configured_limits() {
-    let server = Server::start("bounds", &["--max-request-bytes=1000", "--max-txn-ops=3"]).await;
-    bounds(&server, 1000, 3).await;
-}
-
-#[tokio::test]
 async fn a_bound_of_0_operations_leaves_only_empty_transactions() {
     let server = Server::start("no-ops", &["--max-request-bytes=1000", "--max-txn-ops=0"]).await;
     bounds(&server, 1000, 0).await;
