@@ -1,6 +1,6 @@
 //! Tests of the gRPC services of one member, and of the threads that serve them.
 
-pub(crate) mod edges;
+mod edges;
 pub(crate) mod keys;
 mod long_messages;
 mod memory;

@@ -12,7 +12,7 @@ mod wait;
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -28,6 +28,9 @@ pub(crate) use wait::{blocking_poll, poll, until, until_count, until_page, withi
 
 /// The longest wait for a member, on a machine that is busy with other tests.
 const START_MAX: Duration = Duration::from_secs(30);
+
+/// The log line of a member that has begun to serve.
+pub(crate) const READY: &str = "ready to serve client requests";
 
 /// A new folder. It is removed when it is dropped, unless the test has failed.
 pub(crate) fn scratch(name: &str) -> Folder {
@@ -48,8 +51,7 @@ pub(crate) fn holdfast(args: &[&str]) -> Command {
 /// Runs a command. Returns its exit code, and its output in both streams.
 pub(crate) fn printed(command: &mut Command) -> (Option<i32>, String) {
     let output = command.output().expect("the program runs");
-    let text = [output.stdout, output.stderr].concat();
-    (output.status.code(), String::from_utf8_lossy(&text).into_owned())
+    (output.status.code(), lossy(&[output.stdout, output.stderr].concat()))
 }
 
 /// Runs a tool of the binary. Returns whether it succeeded, and its output in both streams.
@@ -58,33 +60,83 @@ pub(crate) fn run(tool: &str, args: &[&str]) -> (bool, String) {
     (code == Some(0), text)
 }
 
+/// Runs `holdfast ctl` with these endpoints, as [`run`] does.
+pub(crate) fn ctl_at(endpoints: &str, args: &[&str]) -> (bool, String) {
+    run("ctl", &[&["--endpoints", endpoints], args].concat())
+}
+
+/// The output of a tool that must have succeeded.
+#[track_caller]
+pub(crate) fn succeeds((has_succeeded, said): (bool, String)) -> String {
+    assert!(has_succeeded, "{said}");
+    said
+}
+
+/// The output of a tool that must have failed with `why` in its output.
+#[track_caller]
+pub(crate) fn fails((has_succeeded, said): (bool, String), why: &str) -> String {
+    assert!(!has_succeeded && said.contains(why), "it does not fail with {why:?}: {said}");
+    said
+}
+
 /// Runs `holdfast util`, which must succeed.
+#[track_caller]
 pub(crate) fn util(args: &[&str]) -> String {
-    let (succeeded, text) = run("util", args);
-    assert!(succeeded, "{args:?}: {text}");
-    text
+    succeeds(run("util", args))
 }
 
 /// Runs `holdfast util`, which must fail with `why` in its output. Returns the output.
+#[track_caller]
 pub(crate) fn util_fails(args: &[&str], why: &str) -> String {
-    let (succeeded, text) = run("util", args);
-    assert!(!succeeded && text.contains(why), "{args:?} does not fail with {why:?}: {text}");
-    text
+    fails(run("util", args), why)
 }
 
 /// Runs `holdfast ctl` on a member. It must succeed.
+#[track_caller]
 pub(crate) fn ctl(server: &Server, args: &[&str]) -> String {
-    let url = server.layout.client_url(0);
-    let (succeeded, text) = run("ctl", &[&["--endpoints", &url], args].concat());
-    assert!(succeeded, "{args:?}: {text}");
-    text
+    succeeds(ctl_at(&server.layout.client_url(0), args))
 }
 
 /// Calls [`ctl`] with the words of each line.
+#[track_caller]
 pub(crate) fn ctl_lines(server: &Server, lines: &[&str]) {
     for line in lines {
         ctl(server, &Vec::from_iter(line.split(' ')));
     }
+}
+
+/// Like [`ctl`], with the output in JSON.
+pub(crate) fn ctl_json(server: &Server, args: &[&str]) -> serde_json::Value {
+    parsed(&ctl(server, &[args, &["-w", "json"]].concat()))
+}
+
+pub(crate) fn parsed(json: &str) -> serde_json::Value {
+    serde_json::from_str(json).unwrap_or_else(|error| panic!("{error}: {json}"))
+}
+
+pub(crate) fn strs(words: &[String]) -> Vec<&str> {
+    words.iter().map(String::as_str).collect()
+}
+
+pub(crate) fn text(path: &Path) -> String {
+    path.to_string_lossy().into_owned()
+}
+
+pub(crate) fn lossy(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}
+
+/// The offset of the first occurrence of `part`.
+pub(crate) fn offset_of(bytes: &[u8], part: impl AsRef<[u8]>) -> Option<usize> {
+    bytes.windows(part.as_ref().len()).position(|window| window == part.as_ref())
+}
+
+/// The paths in a folder, in the order of their names.
+pub(crate) fn listing(folder: impl AsRef<Path>) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(folder).expect("the folder is there");
+    let mut paths = Vec::from_iter(entries.map(|entry| entry.expect("is listed").path()));
+    paths.sort();
+    paths
 }
 
 pub(crate) fn copy_all(from: &Path, to: &Path) {
@@ -122,9 +174,7 @@ pub(crate) fn try_http_get(port: u16, path: &str) -> std::io::Result<String> {
 }
 
 pub(crate) fn revision(server: &Server) -> i64 {
-    let answer: serde_json::Value =
-        serde_json::from_str(&ctl(server, &["get", "x", "-w", "json"])).expect("is JSON");
-    answer["header"]["revision"].as_i64().expect("is a number")
+    ctl_json(server, &["get", "x"])["header"]["revision"].as_i64().expect("is a number")
 }
 
 pub(crate) fn put(key: &str, value: &str) -> pb::PutRequest {
@@ -149,6 +199,11 @@ pub(crate) fn delete(key: &str) -> pb::DeleteRangeRequest {
     pb::DeleteRangeRequest { key: key.to_owned().into(), ..Default::default() }
 }
 
+/// A deletion from `from` up to, not including, `to`.
+pub(crate) fn delete_range(from: &str, to: &str) -> pb::DeleteRangeRequest {
+    pb::DeleteRangeRequest { range_end: to.to_owned().into(), ..delete(from) }
+}
+
 /// A transaction without conditions.
 pub(crate) fn txn(requests: impl IntoIterator<Item = pb::request_op::Request>) -> pb::TxnRequest {
     let success = requests.into_iter().map(|request| pb::RequestOp { request: Some(request) });
@@ -157,6 +212,18 @@ pub(crate) fn txn(requests: impl IntoIterator<Item = pb::request_op::Request>) -
 
 pub(crate) async fn read(kv: &pb::KvClient, keys: pb::RangeRequest) -> pb::RangeResponse {
     kv.clone().range(keys).await.expect("is read").into_inner()
+}
+
+/// Sends the puts one after the other. Each must succeed.
+pub(crate) async fn put_all(kv: &mut pb::KvClient, puts: impl IntoIterator<Item = pb::PutRequest>) {
+    for put in puts {
+        kv.put(put).await.expect("is put");
+    }
+}
+
+/// Compacts, and waits until the old revisions are removed.
+pub(crate) async fn compact_to(kv: &mut pb::KvClient, revision: i64) {
+    kv.compact(pb::CompactionRequest { revision, physical: true }).await.expect("is compacted");
 }
 
 /// Sends a put up to five times, because a request is lost if its leader fails.

@@ -5,16 +5,14 @@ use std::time::{Duration, Instant};
 
 use holdfast_core::support::rng::Rng;
 use pb::{KvClient, LeaseClient};
-use tokio::sync::mpsc;
 use tonic::Code;
-use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
-use crate::api::streams::{Watching, watch};
-use crate::proto::stub::Streaming;
+use crate::api::streams::{Renewing, Watching, watch};
 use crate::proto::{etcdserverpb as pb, v3lockpb as lpb};
 use crate::rig::{
-    Server, delete, get, http_get, poll, put, random_bytes, refused, txn, until_count,
+    Server, compact_to, delete, delete_range, get, poll, put, put_all, random_bytes, read, refused,
+    txn, until_count,
 };
 use crate::security::users::{log_in, populate, with};
 
@@ -67,9 +65,8 @@ async fn written_and_read(channels: &[Channel], rounds: std::ops::Range<usize>) 
         let revision = written.header.unwrap_or_default().revision;
         events.push(format!("r{revision} put a={round}"));
         for serializable in [true, false] {
-            let mut other = KvClient::new(channels[(round + 1 + round / 6 % 5) % 6].clone());
-            let asked = pb::RangeRequest { serializable, ..get("a") };
-            let found = other.range(asked).await.expect("is read").into_inner();
+            let other = KvClient::new(channels[(round + 1 + round / 6 % 5) % 6].clone());
+            let found = read(&other, pb::RangeRequest { serializable, ..get("a") }).await;
             let value = found.kvs.first().map(|pair| pair.value.clone()).unwrap_or_default();
             assert_eq!(value, round.to_string(), "serializable: {serializable}");
         }
@@ -96,11 +93,11 @@ async fn connections_are_spread_over_edges_and_each_reads_the_others_writes() {
     for (name, ran) in &after {
         assert!(*ran > before[name], "{name} has done nothing: {before:?}, {after:?}");
     }
-    let metrics = http_get(server.layout.ports[0].0, "/metrics");
+    let metrics = server.page("/metrics");
     for line in ["watch_stream_total 6", "watcher_total 6"] {
         assert!(metrics.contains(&format!("etcd_debugging_mvcc_{line}\n")), "{line}: {metrics}");
     }
-    assert!(http_get(server.layout.ports[0].0, "/health").contains(r#""health":"true""#));
+    assert!(server.page("/health").contains(r#""health":"true""#));
 }
 
 #[tokio::test]
@@ -135,8 +132,7 @@ async fn an_edge_starts_with_its_first_connection_and_sees_earlier_writes_and_lo
 /// The revision in the header of a serializable read.
 async fn revision_at(channel: &Channel) -> i64 {
     let asked = pb::RangeRequest { serializable: true, ..get("a") };
-    let found = KvClient::new(channel.clone()).range(asked).await.expect("is read");
-    found.into_inner().header.unwrap_or_default().revision
+    read(&KvClient::new(channel.clone()), asked).await.header.unwrap_or_default().revision
 }
 
 /// The router's tests and the simulator cover the races between the threads deterministically. This
@@ -149,11 +145,7 @@ async fn no_read_is_older_than_an_event_or_a_header_on_another_connection() {
         let channels = channels(&server, 3).await;
         let (mut watching, _) = Watching::open(channels[0].clone(), watch("a", 0)).await;
         let mut kv = server.kv().await;
-        let writer = tokio::spawn(async move {
-            for _ in 0..300 {
-                kv.put(put("a", "1")).await.expect("is put");
-            }
-        });
+        let writer = tokio::spawn(async move { put_all(&mut kv, vec![put("a", "1"); 300]).await });
         let (mut events, mut seen) = (0, 0);
         while events < 300 {
             let response = watching.responses.message().await.expect("no error").expect("goes on");
@@ -184,7 +176,7 @@ async fn a_compaction_right_after_a_large_deletion_cancels_no_watcher() {
     let mut watching = watch_on_each(&channels, all).await;
     let revision = revision_at(&channels[0]).await + 2;
     let [mut deleter, mut putter] = [0, 0].map(|at| KvClient::new(channels[at].clone()));
-    let all = pb::DeleteRangeRequest { range_end: "l".into(), ..delete("k") };
+    let all = delete_range("k", "l");
     // The three requests are sent concurrently. The compaction is refused if it overtakes another of them.
     let compaction = || pb::CompactionRequest { revision, physical: true };
     let (deleted, written, compacted) = tokio::join!(
@@ -220,28 +212,12 @@ async fn edges_without_clients_keep_no_reclaimed_files() {
     // Space is reclaimed when 256 MiB can no longer be read by any client. The value must be
     // incompressible.
     let large = pb::PutRequest { value: random_bytes(&mut Rng::new(1), 1 << 20), ..put("a", "") };
-    for _ in 0..270 {
-        kv.put(large.clone()).await.expect("is put");
-    }
+    put_all(&mut kv, vec![large; 270]).await;
     let mebibytes = async || value_bytes(&folder) >> 20;
     poll("the values are in files", &mebibytes, |mib| *mib >= 100).await;
     let deleted = kv.delete_range(delete("a")).await.expect("is deleted").into_inner();
-    let revision = deleted.header.unwrap_or_default().revision;
-    kv.compact(pb::CompactionRequest { revision, physical: true }).await.expect("is compacted");
+    compact_to(&mut kv, deleted.header.unwrap_or_default().revision).await;
     poll("the files are reclaimed", &mebibytes, |mib| *mib < 20).await;
-}
-
-/// Renews a lease once. Returns its TTL. The stream stays open until the sender is dropped.
-pub(crate) async fn keep_alive(
-    channel: &Channel,
-    id: i64,
-) -> (mpsc::Sender<pb::LeaseKeepAliveRequest>, i64) {
-    let (requests, receiver) = mpsc::channel(4);
-    requests.send(pb::LeaseKeepAliveRequest { id }).await.expect("there is room");
-    let mut lease = LeaseClient::new(channel.clone());
-    let stream = lease.lease_keep_alive(ReceiverStream::new(receiver)).await;
-    let mut stream: Streaming<_> = stream.expect("opens").into_inner();
-    (requests, stream.message().await.expect("no error").expect("goes on").ttl)
 }
 
 #[tokio::test]
@@ -255,8 +231,8 @@ async fn leases_locks_and_tokens_are_shared_by_all_edges() {
     }
     let attached = pb::PutRequest { lease: 12, ..put("leased", "1") };
     KvClient::new(channels[2].clone()).put(attached).await.expect("is put");
-    assert_eq!(keep_alive(&channels[0], 12).await.1, 60);
-    assert_eq!(keep_alive(&channels[1], 12).await.1, 60);
+    assert_eq!(Renewing::open(&channels[0], "", 12).await.next().await, (12, 60));
+    assert_eq!(Renewing::open(&channels[1], "", 12).await.next().await, (12, 60));
     let asked = pb::LeaseTimeToLiveRequest { id: 12, keys: true };
     let left = lease(1).lease_time_to_live(asked).await.expect("is told").into_inner();
     assert_eq!(left.keys, ["leased"]);
@@ -274,9 +250,8 @@ async fn leases_locks_and_tokens_are_shared_by_all_edges() {
 
     lease(3).lease_revoke(pb::LeaseRevokeRequest { id: 12 }).await.expect("is revoked");
     for channel in &channels {
-        let mut kv = KvClient::new(channel.clone());
         let asked = pb::RangeRequest { serializable: true, ..get("leased") };
-        assert_eq!(kv.range(asked).await.expect("is read").into_inner().count, 0);
+        assert_eq!(read(&KvClient::new(channel.clone()), asked).await.count, 0);
     }
 
     populate(&channels[1]).await;

@@ -8,7 +8,7 @@ use pb::response_op::Response;
 use tonic::Code;
 
 use crate::proto::etcdserverpb as pb;
-use crate::rig::{Server, delete, get, put, range, refused, txn};
+use crate::rig::{Server, delete, delete_range, get, put, put_all, range, read, refused, txn};
 
 fn op(request: Request) -> pb::RequestOp {
     pb::RequestOp { request: Some(request) }
@@ -23,9 +23,7 @@ fn compact(revision: i64, physical: bool) -> pb::CompactionRequest {
 async fn keys_are_written_read_and_removed() {
     let server = Server::start("keys", &[]).await;
     let mut kv = server.kv().await;
-    for key in ["a", "b", "c"] {
-        kv.put(put(key, "1")).await.expect("is put");
-    }
+    put_all(&mut kv, ["a", "b", "c"].map(|key| put(key, "1"))).await;
     let request = pb::PutRequest { prev_kv: true, ..put("b", "2") };
     let answer = kv.put(request).await.expect("is put").into_inner();
     let before = answer.prev_kv.expect("it existed");
@@ -34,23 +32,21 @@ async fn keys_are_written_read_and_removed() {
     assert_eq!(header.revision, 5, "revisions start at 1");
     assert!(header.cluster_id != 0 && header.member_id != 0 && header.raft_term > 0);
 
-    let answer = kv.range(range("a", "c")).await.expect("is read").into_inner();
+    let answer = read(&kv, range("a", "c")).await;
     let found: Vec<_> = answer.kvs.iter().map(|pair| (&pair.key[..], &pair.value[..])).collect();
     assert_eq!(found, [(&b"a"[..], &b"1"[..]), (&b"b"[..], &b"2"[..])]);
     assert_eq!((answer.count, answer.more), (2, false));
     let limited = pb::RangeRequest { limit: 1, revision: 4, ..range("a", "\0") };
-    let answer = kv.range(limited).await.expect("is read").into_inner();
+    let answer = read(&kv, limited).await;
     assert_eq!((answer.kvs.len(), answer.count, answer.more), (1, 3, true));
     let old = pb::RangeRequest { revision: 4, serializable: true, ..get("b") };
-    let answer = kv.range(old).await.expect("is read").into_inner();
-    assert_eq!(&answer.kvs[0].value[..], b"1");
+    assert_eq!(read(&kv, old).await.kvs[0].value, "1");
 
-    let request = pb::DeleteRangeRequest { range_end: "c".into(), prev_kv: true, ..delete("a") };
+    let request = pb::DeleteRangeRequest { prev_kv: true, ..delete_range("a", "c") };
     let answer = kv.delete_range(request).await.expect("are removed").into_inner();
     let gone: Vec<_> = answer.prev_kvs.iter().map(|pair| &pair.key[..]).collect();
     assert_eq!((answer.deleted, gone), (2, vec![&b"a"[..], &b"b"[..]]));
-    let answer = kv.range(range("a", "\0")).await.expect("is read").into_inner();
-    assert_eq!(answer.count, 1);
+    assert_eq!(read(&kv, range("a", "\0")).await.count, 1);
 }
 
 #[tokio::test]
@@ -76,15 +72,15 @@ async fn transactions_take_one_branch_at_one_revision() {
     };
     let answer = kv.txn(request.clone()).await.expect("is done").into_inner();
     assert!(answer.succeeded);
-    let Some(Response::ResponseRange(read)) = &answer.responses[2].response else {
+    let Some(Response::ResponseRange(found)) = &answer.responses[2].response else {
         panic!("{answer:?}");
     };
-    assert!(read.kvs.iter().all(|pair| pair.mod_revision == 3), "{read:?}");
-    assert_eq!(read.kvs.len(), 2);
+    assert!(found.kvs.iter().all(|pair| pair.mod_revision == 3), "{found:?}");
+    assert_eq!(found.kvs.len(), 2);
 
     let answer = kv.txn(request).await.expect("is done").into_inner();
     assert!(!answer.succeeded, "a is 2 now");
-    let answer = kv.range(range("a", "c")).await.expect("is read").into_inner();
+    let answer = read(&kv, range("a", "c")).await;
     assert_eq!((answer.count, &answer.kvs[0].key[..]), (1, &b"b"[..]));
 }
 
@@ -106,19 +102,13 @@ async fn invalid_requests_are_refused_with_etcds_messages() {
     let twice = [Request::RequestPut(put("a", "1")), Request::RequestPut(put("a", "2"))];
     let text = "etcdserver: duplicate key given in txn request";
     refused(kv.txn(txn(twice)).await, invalid, text);
-    let both = [
-        Request::RequestPut(put("b", "1")),
-        Request::RequestDeleteRange(pb::DeleteRangeRequest {
-            range_end: "c".into(),
-            ..delete("a")
-        }),
-    ];
+    let both =
+        [Request::RequestPut(put("b", "1")), Request::RequestDeleteRange(delete_range("a", "c"))];
     refused(kv.txn(txn(both)).await, invalid, text);
 
     let backwards = kv.range(range("b", "a")).await.expect("is empty, as with etcd").into_inner();
     assert_eq!((backwards.count, backwards.kvs.len()), (0, 0));
-    let backwards = pb::DeleteRangeRequest { range_end: "a".into(), ..delete("b") };
-    let answer = kv.delete_range(backwards).await.expect("is empty too").into_inner();
+    let answer = kv.delete_range(delete_range("b", "a")).await.expect("is empty too").into_inner();
     assert_eq!(answer.deleted, 0);
     let sorted = pb::RangeRequest { sort_order: 9, ..get("a") };
     refused(kv.range(sorted).await, invalid, "etcdserver: invalid sort option");
@@ -133,7 +123,7 @@ async fn invalid_requests_are_refused_with_etcds_messages() {
     refused(kv.range(future).await, Code::OutOfRange, text);
     refused(kv.compact(compact(99, false)).await, Code::OutOfRange, text);
 
-    let answer = kv.range(range("\0", "\0")).await.expect("is read").into_inner();
+    let answer = read(&kv, range("\0", "\0")).await;
     assert_eq!((answer.count, answer.header.unwrap_or_default().revision), (0, 1), "no trace");
 }
 
@@ -142,9 +132,7 @@ async fn invalid_requests_are_refused_with_etcds_messages() {
 async fn compaction_discards_old_revisions_permanently() {
     let mut server = Server::start("compaction", &[]).await;
     let mut kv = server.kv().await;
-    for value in 0..5 {
-        kv.put(put("a", &value.to_string())).await.expect("is put");
-    }
+    put_all(&mut kv, (0..5).map(|value| put("a", &value.to_string()))).await;
     kv.compact(compact(4, true)).await.expect("is compacted");
     let text = "etcdserver: mvcc: required revision has been compacted";
     let old = |revision| pb::RangeRequest { revision, ..get("a") };
@@ -156,7 +144,7 @@ async fn compaction_discards_old_revisions_permanently() {
     server.kill_and_restart().await;
     let mut kv = server.kv().await;
     refused(kv.range(old(3)).await, Code::OutOfRange, text);
-    let answer = kv.range(get("a")).await.expect("is read").into_inner();
+    let answer = read(&kv, get("a")).await;
     assert_eq!((&answer.kvs[0].value[..], answer.kvs[0].version), (&b"4"[..], 5));
 }
 
@@ -183,15 +171,15 @@ fn long(last: u8) -> Bytes {
 }
 
 /// Only the keys that end with `a` and `c` exist.
-async fn long_keys_are_told_apart(kv: &mut KvClient) {
+async fn long_keys_are_told_apart(kv: &KvClient) {
     for (last, found) in [(b'a', 1), (b'b', 0), (b'c', 1)] {
         let request = pb::RangeRequest { key: long(last), ..Default::default() };
-        let answer = kv.range(request).await.expect("is read").into_inner();
+        let answer = read(kv, request).await;
         assert_eq!(answer.count, found, "{}", last as char);
         assert!(answer.kvs.iter().all(|pair| pair.value[..] == [last]));
     }
     let behind = pb::RangeRequest { key: long(b'b'), range_end: "l".into(), ..Default::default() };
-    let answer = kv.range(behind).await.expect("is read").into_inner();
+    let answer = read(kv, behind).await;
     assert_eq!((answer.count, answer.kvs[0].key == long(b'c')), (1, true));
 }
 
@@ -205,13 +193,13 @@ async fn keys_that_share_all_but_the_last_of_a_mebibyte_are_told_apart() {
         let request = pb::PutRequest { key: long(last), value: vec![last].into(), ..put("", "") };
         kv.put(request).await.expect("a key may have 1 MiB");
     }
-    long_keys_are_told_apart(&mut kv).await;
+    long_keys_are_told_apart(&kv).await;
     server.says("saved snapshot").await;
     server.kill_and_restart().await;
     let mut kv = server.kv().await;
-    long_keys_are_told_apart(&mut kv).await;
+    long_keys_are_told_apart(&kv).await;
     let request = pb::DeleteRangeRequest { key: long(b'a'), ..Default::default() };
     assert_eq!(kv.delete_range(request).await.expect("is removed").into_inner().deleted, 1);
-    let answer = kv.range(range("k", "l")).await.expect("is read").into_inner();
+    let answer = read(&kv, range("k", "l")).await;
     assert_eq!((answer.count, &answer.kvs[0].value[..]), (1, &b"c"[..]));
 }

@@ -2,13 +2,12 @@
 
 use serde_json::json;
 use tonic::Code;
-use tonic::transport::Channel;
 
 use super::memory::peak;
 use super::streams::{Watching, watch};
 use crate::http::web::post;
 use crate::proto::etcdserverpb as pb;
-use crate::rig::{Server, delete, put, range, txn};
+use crate::rig::{Server, compact_to, delete_range, put, put_all, range, txn};
 
 const KEYS: usize = 1500;
 const VALUE_BYTES: usize = 64 << 10;
@@ -19,7 +18,7 @@ const GROWTH_MAX: u64 = (KEYS * VALUE_BYTES / 2) as u64;
 /// A member whose store is three times its memory budget, and its peak memory after the writes.
 struct Filled {
     server: Server,
-    channel: Channel,
+    kv: pb::KvClient,
     before: u64,
 }
 
@@ -33,10 +32,6 @@ fn value(number: usize) -> String {
 
 fn all() -> pb::RangeRequest {
     range("k/", "k0")
-}
-
-fn delete_all() -> pb::DeleteRangeRequest {
-    pb::DeleteRangeRequest { range_end: "k0".into(), ..delete("k/") }
 }
 
 /// Checks that these are the first versions of the keys with these numbers.
@@ -62,17 +57,9 @@ impl Filled {
     async fn start(name: &str) -> Filled {
         let server =
             Server::start(name, &["--memory-bytes=32MiB", "--election-timeout=20000"]).await;
-        let channel = server.endpoint().connect().await.expect("it listens");
-        let mut filled = Filled { server, channel, before: 0 };
-        for number in 0..KEYS {
-            filled.kv().put(put(&key(number), &value(number))).await.expect("is put");
-        }
-        filled.before = peak(&filled.server);
-        filled
-    }
-
-    fn kv(&self) -> pb::KvClient {
-        pb::KvClient::new(self.channel.clone())
+        let mut kv = pb::KvClient::new(server.endpoint().connect().await.expect("it listens"));
+        put_all(&mut kv, (0..KEYS).map(|number| put(&key(number), &value(number)))).await;
+        Filled { before: peak(&server), server, kv }
     }
 
     async fn watch(&self, fragment: bool) -> Watching {
@@ -95,7 +82,7 @@ async fn lists_and_transactions_of_three_times_the_budget_arrive_whole() {
     use pb::response_op::Response;
 
     let filled = Filled::start("long-lists").await;
-    let mut kv = filled.kv();
+    let mut kv = filled.kv.clone();
     let list = kv.range(all()).await.expect("is listed").into_inner();
     check(pairs!(&list.kvs), 0..KEYS);
     let revision = list.header.expect("it has one").revision;
@@ -106,7 +93,7 @@ async fn lists_and_transactions_of_three_times_the_budget_arrive_whole() {
 
     let replace =
         |number| Request::RequestPut(pb::PutRequest { prev_kv: true, ..put(&key(number), "") });
-    let rest = pb::DeleteRangeRequest { key: key(100).into(), prev_kv: true, ..delete_all() };
+    let rest = pb::DeleteRangeRequest { prev_kv: true, ..delete_range(&key(100), "k0") };
     let old = Request::RequestRange(pb::RangeRequest { revision, ..all() });
     let ops = (0..100).map(replace).chain([Request::RequestDeleteRange(rest), old]);
     let responses = kv.txn(txn(ops)).await.expect("is done").into_inner().responses;
@@ -133,17 +120,16 @@ async fn lists_and_transactions_of_three_times_the_budget_arrive_whole() {
 async fn a_large_delete_reaches_its_watchers_whole_even_if_a_compaction_follows() {
     let filled = Filled::start("long-revision").await;
     let (mut whole, mut fragmented) = (filled.watch(false).await, filled.watch(true).await);
-    let mut kv = filled.kv();
-    kv.delete_range(delete_all()).await.expect("is deleted");
-    let revision = kv.put(put("k/after", "")).await.expect("is put").into_inner().header;
-    let revision = revision.expect("it has one").revision;
+    let mut kv = filled.kv.clone();
+    kv.delete_range(delete_range("k/", "k0")).await.expect("is deleted");
+    let header = kv.put(put("k/after", "")).await.expect("is put").into_inner().header;
 
     let events = whole.next().await.events;
     check(pairs!(events.iter().flat_map(|event| &event.prev_kv)), 0..KEYS);
     assert_eq!(whole.next().await.events.len(), 1, "the put follows");
     let (mut response, mut events) = (fragmented.next().await, Vec::new());
     // Compact the values off the disk before the watchers have read the rest of the revision.
-    kv.compact(pb::CompactionRequest { revision, physical: true }).await.expect("is compacted");
+    compact_to(&mut kv, header.expect("it has one").revision).await;
     loop {
         assert!(prost::Message::encoded_len(&response) <= 2 << 20);
         events.append(&mut response.events);
@@ -161,8 +147,7 @@ async fn a_large_delete_reaches_its_watchers_whole_even_if_a_compaction_follows(
 async fn the_gateway_sends_a_long_list_in_pieces() {
     let filled = Filled::start("long-json").await;
     let request = json!({"key": "ay8=", "range_end": "azA=", "limit": 600});
-    let answer =
-        post(filled.server.layout.ports[0].0, "/v3/kv/range", &request.to_string()).chunked_json();
+    let answer = post(filled.server.port(), "/v3/kv/range", &request.to_string()).chunked_json();
     let kvs = answer["kvs"].as_array().expect("it is a list");
     assert_eq!((kvs.len(), &answer["count"], &answer["more"]), (600, &json!("1500"), &json!(true)));
     let base64_len = VALUE_BYTES.div_ceil(3) * 4;

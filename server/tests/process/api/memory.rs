@@ -3,7 +3,7 @@
 use std::future::poll_fn;
 use std::time::{Duration, Instant};
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use prost::Message;
 use tokio::task::JoinSet;
@@ -13,9 +13,9 @@ use tonic::codegen::Service;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
-use super::streams::Watching;
+use super::streams::{Watching, watch};
 use crate::proto::etcdserverpb as pb;
-use crate::rig::{Server, ctl, get, http_get, put, range, refused, txn};
+use crate::rig::{Server, ctl, get, put, put_all, range, refused, txn};
 
 /// Number of lists that are requested at the same time.
 const LISTS: usize = 48;
@@ -37,7 +37,7 @@ const SLACK_BYTES: u64 = 40 << 20;
 const PATIENCE: Duration = Duration::from_secs(4);
 
 fn metric(server: &Server, name: &str) -> u64 {
-    let metrics = http_get(server.layout.ports[0].0, "/metrics");
+    let metrics = server.page("/metrics");
     let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     value.and_then(|value| value.trim().parse::<f64>().ok()).expect("it is measured") as u64
 }
@@ -53,14 +53,11 @@ async fn ask(url: String) -> http::Response<Body> {
     let endpoint = endpoint.initial_stream_window_size(16 << 10);
     let mut channel = endpoint.connect().await.expect("it listens");
     let message = range("fill/", "fill0").encode_to_vec();
-    let mut frame = BytesMut::new();
-    frame.put_u8(0);
-    frame.put_u32(message.len() as u32);
-    frame.put_slice(&message);
+    let frame = [&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat();
     let request = http::Request::post(format!("{url}/etcdserverpb.KV/Range"))
         .header("content-type", "application/grpc")
         .header("te", "trailers")
-        .body(Body::new(Full::<Bytes>::new(frame.freeze())))
+        .body(Body::new(Full::<Bytes>::new(frame.into())))
         .expect("a request");
     poll_fn(|context| channel.poll_ready(context)).await.expect("it is connected");
     channel.call(request).await.expect("it is answered")
@@ -74,9 +71,7 @@ async fn unread_lists_make_further_lists_wait_or_fail_while_small_calls_succeed(
     let server = Server::start("memory", &flags).await;
     let mut kv = server.kv().await;
     let value = "v".repeat(VALUE_BYTES);
-    for number in 0..VALUES {
-        kv.put(put(&format!("fill/{number:05}"), &value)).await.expect("is put");
-    }
+    put_all(&mut kv, (0..VALUES).map(|number| put(&format!("fill/{number:05}"), &value))).await;
     kv.range(range("fill/", "fill0")).await.expect("one list is served");
     let before = resident(&server);
     let mut asked = JoinSet::new();
@@ -89,7 +84,7 @@ async fn unread_lists_make_further_lists_wait_or_fail_while_small_calls_succeed(
         assert!(start.elapsed() < Duration::from_secs(60), "{} are answered", answers.len());
         timeout(PATIENCE, kv.put(put("a", "1"))).await.expect("at once").expect("is put");
         timeout(PATIENCE, kv.range(get("a"))).await.expect("at once").expect("is read");
-        assert!(http_get(server.layout.ports[0].0, "/health").contains(r#""health":"true""#));
+        assert!(server.page("/health").contains(r#""health":"true""#));
         grown = grown.max(resident(&server).saturating_sub(before));
         let pause = Duration::from_millis(50);
         while let Ok(Some(answer)) = timeout(pause, asked.join_next()).await {
@@ -122,10 +117,9 @@ async fn a_store_of_twice_the_budget_is_read_within_the_budget() {
     const PAGES: usize = 384;
     let budget = format!("--memory-bytes={BUDGET}");
     let mut server = Server::start("memory-budget", &[&budget]).await;
-    let (mut kv, value) = (server.kv().await, "v".repeat(32 << 10));
-    for number in 0..PAGES * 32 {
-        kv.put(put(&format!("{:03}/{number}", number % PAGES), &value)).await.expect("is put");
-    }
+    let value = "v".repeat(32 << 10);
+    let key = |number| format!("{:03}/{number}", number % PAGES);
+    server.put_all((0..PAGES * 32).map(|number| put(&key(number), &value))).await;
     // The restart empties the cache.
     server.stop().await;
     server.restart().await;
@@ -145,6 +139,15 @@ async fn a_store_of_twice_the_budget_is_read_within_the_budget() {
 /// The peak memory of the member's process, in bytes.
 pub(super) fn peak(server: &Server) -> u64 {
     server.process_status("VmHWM") << 10
+}
+
+/// Sends all puts at once.
+fn at_once(
+    kv: &pb::KvClient,
+    puts: impl Iterator<Item = pb::PutRequest>,
+) -> JoinSet<Result<(), Status>> {
+    let calls = puts.map(|put| (kv.clone(), put));
+    calls.map(|(mut kv, put)| async move { kv.put(put).await.map(drop) }).collect()
 }
 
 /// Sends `count` puts, `together` of them at a time. Each must succeed.
@@ -182,7 +185,7 @@ async fn writers_wait_for_checkpoints_and_stay_within_the_budget() {
     assert!(peak(&server) <= BUDGET, "{} bytes for puts that keep a value", peak(&server));
 
     server.kill_and_restart().await;
-    let kept = server.kv().await.range(get("kept")).await.expect("is read").into_inner();
+    let kept = server.read(get("kept")).await;
     assert!(kept.kvs[0].version == 301 && kept.kvs[0].value == value.as_bytes());
     load(&server, 32, 2400, |number| put(&format!("bulk/{number}"), &value[..128 << 10])).await;
     assert!(peak(&server) <= BUDGET, "{} bytes for a restart and a bulk load", peak(&server));
@@ -207,19 +210,17 @@ async fn a_flood_of_large_puts_waits_and_is_not_refused() {
     const BUDGET: u64 = 128 << 20;
     let budget = format!("--memory-bytes={BUDGET}");
     let server = Server::start("flood", &[&budget, "--metrics-key-names"]).await;
-    let (mut flood, value) = (JoinSet::new(), "v".repeat(1_000_000));
+    let value = "v".repeat(1_000_000);
     // The usual channel gives each call 6 s, and the last put of the flood may wait longer.
     let mut kv = pb::KvClient::new(server.endpoint().connect().await.expect("it listens"));
-    for number in 0..200 {
-        let (mut kv, put) = (kv.clone(), put(&format!("/registry/events/{}", number % 4), &value));
-        flood.spawn(async move { kv.put(put).await.map(drop) });
-    }
+    let event = |number| put(&format!("/registry/events/{}", number % 4), &value);
+    let mut flood = at_once(&kv, (0..200).map(event));
     let (mut quiet, mut most, mut is_named) = (0, 0, false);
     while !flood.is_empty() {
         kv.put(put("/registry/leases/a", "1")).await.expect("the same connection is served");
         quiet += 1;
         most = most.max(resident(&server));
-        is_named |= http_get(server.layout.ports[0].0, "/metrics").lines().any(|line| {
+        is_named |= server.page("/metrics").lines().any(|line| {
             line.starts_with("holdfast_waiting_writes{client=\"127.")
                 && line.contains("prefix=\"/registry/events/\"")
         });
@@ -238,11 +239,9 @@ async fn a_flood_of_large_puts_waits_and_is_not_refused() {
 async fn a_burst_of_puts_that_fit_their_windows_is_not_refused() {
     let server = Server::start("burst", &["--memory-bytes=536870912"]).await;
     let kv = pb::KvClient::new(server.endpoint().connect().await.expect("it listens"));
-    let (mut burst, value) = (JoinSet::new(), "v".repeat(60_000));
-    for number in 0..3_000 {
-        let (mut kv, put) = (kv.clone(), put(&format!("key-{}", number % 100), &value));
-        burst.spawn(async move { kv.put(put).await.map(drop) });
-    }
+    let value = "v".repeat(60_000);
+    let burst =
+        at_once(&kv, (0..3_000).map(|number| put(&format!("key-{}", number % 100), &value)));
     for put in burst.join_all().await {
         put.expect("no put is refused");
     }
@@ -273,14 +272,10 @@ async fn expect_refusals(flood: &mut JoinSet<Result<(), Status>>, count: usize) 
 #[tokio::test]
 async fn a_connection_whose_writes_fill_the_memory_still_serves_its_other_calls() {
     let (server, channel) = without_quorum("busy-writes").await;
-    let (mut flood, value) = (JoinSet::new(), "v".repeat(15_000));
-    for _ in 0..1_400 {
-        let (mut kv, put) = (pb::KvClient::new(channel.clone()), put("batch", &value));
-        flood.spawn(async move { kv.put(put).await.map(drop) });
-    }
+    let puts = std::iter::repeat_n(put("batch", &"v".repeat(15_000)), 1_400);
+    let mut flood = at_once(&pb::KvClient::new(channel.clone()), puts);
     expect_refusals(&mut flood, 600).await;
-    let watch = pb::WatchCreateRequest { key: "a".into(), ..Default::default() };
-    Watching::open(channel, watch).await;
+    Watching::open(channel, watch("a", 0)).await;
     assert!(metric(&server, "holdfast_refused_writes_total") >= 600);
 }
 

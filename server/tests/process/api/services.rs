@@ -1,7 +1,7 @@
 //! Tests of alarms and the quota, hashes, snapshots, locks, elections and streamed ranges, through
 //! gRPC.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use pb::alarm_request::AlarmAction;
 use pb::{KvClient, LeaseClient, MaintenanceClient};
@@ -10,15 +10,14 @@ use tonic::{Code, Status};
 
 use crate::proto::stub::Streaming;
 use crate::proto::{etcdserverpb as pb, v3electionpb as epb, v3lockpb as lpb};
-use crate::rig::{Server, delete, get, next_message, put, range, refused, until_count};
+use crate::rig::{
+    Server, compact_to, delete, delete_range, get, next_message, put, put_all, range, read,
+    refused, until_count, within,
+};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
 const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
-
-async fn maintenance(server: &Server) -> MaintenanceClient {
-    MaintenanceClient::new(server.channel().await)
-}
 
 async fn alarm(
     client: &mut MaintenanceClient,
@@ -43,38 +42,35 @@ async fn fill(kv: &mut KvClient) -> (usize, Status) {
 
 /// Deletes the keys of [`fill`], and compacts them.
 async fn make_room(kv: &mut KvClient) {
-    let all = pb::DeleteRangeRequest { range_end: "fill0".into(), ..delete("fill/") };
-    let deleted = kv.delete_range(all).await.expect("deletes pass").into_inner();
-    let revision = deleted.header.expect("has one").revision;
-    kv.compact(pb::CompactionRequest { revision, physical: true }).await.expect("passes");
+    let deleted = kv.delete_range(delete_range("fill/", "fill0")).await.expect("deletes pass");
+    compact_to(kv, deleted.into_inner().header.expect("has one").revision).await;
 }
 
 async fn until_put(kv: &mut KvClient) {
-    let start = Instant::now();
-    while let Err(status) = kv.put(put("more", "1")).await {
-        assert_eq!(status.message(), NO_SPACE);
-        assert!(start.elapsed() < PATIENCE, "the alarm does not clear itself");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    let has_cleared = async || {
+        let written = kv.put(put("more", "1")).await;
+        written.inspect_err(|status| assert_eq!(status.message(), NO_SPACE)).is_ok()
+    };
+    within(PATIENCE, "the alarm clears itself", has_cleared).await;
 }
 
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_full_member_refuses_puts_and_clears_its_alarm_when_there_is_room() {
     let mut server = Server::start("quota", &["--quota-backend-bytes=53248"]).await;
-    let (mut kv, mut client) = (server.kv().await, maintenance(&server).await);
+    let (mut kv, mut client) = (server.kv().await, server.maintenance(0).await);
     let (count, status) = fill(&mut kv).await;
     assert_eq!((status.code(), status.message()), (Code::ResourceExhausted, NO_SPACE));
     assert!((45..50).contains(&count), "{count} puts of about 1,070 bytes fit");
     let alarms = alarm(&mut client, AlarmAction::Get, 0).await;
     assert_eq!(alarms.len(), 1, "{alarms:?}");
     assert_eq!(alarms[0].alarm(), pb::AlarmType::Nospace);
-    let said = client.status(pb::StatusRequest {}).await.expect("is answered").into_inner();
+    let said = server.status(0).await;
     assert_eq!(said.errors, [format!("memberID:{} alarm:NOSPACE", alarms[0].member_id)]);
     assert_eq!((said.db_size_quota, said.db_size), (53248, said.db_size_in_use));
     assert!((48_000..53_248).contains(&said.db_size), "{}", said.db_size);
     server.restart().await;
-    let (mut kv, mut client) = (server.kv().await, maintenance(&server).await);
+    let (mut kv, mut client) = (server.kv().await, server.maintenance(0).await);
     refused(kv.put(put("a", "1")).await, Code::ResourceExhausted, NO_SPACE);
     let mut lease = LeaseClient::new(server.channel().await);
     let grant = pb::LeaseGrantRequest { ttl: 60, id: 0 };
@@ -90,7 +86,7 @@ async fn a_full_member_refuses_puts_and_clears_its_alarm_when_there_is_room() {
 async fn a_sticky_alarm_stays_until_the_operator_clears_it() {
     let flags = ["--quota-backend-bytes=20000", "--sticky-nospace-alarm"];
     let server = Server::start("sticky", &flags).await;
-    let (mut kv, mut client) = (server.kv().await, maintenance(&server).await);
+    let (mut kv, mut client) = (server.kv().await, server.maintenance(0).await);
     fill(&mut kv).await;
     make_room(&mut kv).await;
     tokio::time::sleep(Duration::from_millis(1500)).await;
@@ -110,20 +106,20 @@ async fn a_sticky_alarm_stays_until_the_operator_clears_it() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn the_corrupt_alarm_stops_writes_but_not_local_reads() {
     let server = Server::start("corrupt", &[]).await;
-    let (mut kv, mut client) = (server.kv().await, maintenance(&server).await);
+    let (mut kv, mut client) = (server.kv().await, server.maintenance(0).await);
     kv.put(put("a", "1")).await.expect("is put");
-    let corrupt = pb::AlarmType::Corrupt.into();
-    let action = AlarmAction::Activate.into();
-    let request = pb::AlarmRequest { action, member_id: 0, alarm: corrupt };
-    client.alarm(request).await.expect("is raised");
+    let corrupt = |action: AlarmAction| {
+        let alarm = pb::AlarmType::Corrupt.into();
+        pb::AlarmRequest { action: action.into(), member_id: 0, alarm }
+    };
+    client.alarm(corrupt(AlarmAction::Activate)).await.expect("is raised");
     let text = "etcdserver: corrupt cluster";
     refused(kv.put(put("a", "2")).await, Code::DataLoss, text);
     refused(kv.delete_range(delete("a")).await, Code::DataLoss, text);
     let request = pb::RangeRequest { serializable: true, ..get("a") };
-    assert_eq!(kv.range(request).await.expect("is read").into_inner().count, 1);
-    let action = AlarmAction::Deactivate.into();
-    let request = pb::AlarmRequest { action, member_id: 0, alarm: corrupt };
-    assert_eq!(client.alarm(request).await.expect("is cleared").into_inner().alarms.len(), 1);
+    assert_eq!(read(&kv, request).await.count, 1);
+    let cleared = client.alarm(corrupt(AlarmAction::Deactivate)).await.expect("is cleared");
+    assert_eq!(cleared.into_inner().alarms.len(), 1);
     kv.put(put("a", "2")).await.expect("is put");
 }
 
@@ -133,12 +129,10 @@ async fn the_corrupt_alarm_stops_writes_but_not_local_reads() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn hashes_are_etcds_and_outlast_restarts() {
     let mut server = Server::start("hashes", &[]).await;
-    let (mut kv, mut client) = (server.kv().await, maintenance(&server).await);
+    let (mut kv, mut client) = (server.kv().await, server.maintenance(0).await);
     let keys = ["alice", "bob", "celine", "dominik", "eve", "frederica", "gorge"];
-    for i in 0..=71_usize {
-        let key = if i == 30 { "zenek" } else { keys[i % 7] };
-        kv.put(put(key, &i.to_string())).await.expect("is put");
-    }
+    let key = |i: usize| if i == 30 { "zenek" } else { keys[i % 7] };
+    put_all(&mut kv, (0..=71).map(|i| put(key(i), &i.to_string()))).await;
     let hash = client.hash_kv(pb::HashKvRequest { revision: 0 }).await.expect("is answered");
     let hash = hash.into_inner();
     assert_eq!((hash.hash, hash.compact_revision, hash.hash_revision), (1_913_897_190, -1, 73));
@@ -147,7 +141,7 @@ async fn hashes_are_etcds_and_outlast_restarts() {
     assert_eq!(past.into_inner().hash, 4_082_599_214);
     let future = client.hash_kv(pb::HashKvRequest { revision: 74 }).await;
     refused(future, Code::OutOfRange, "etcdserver: mvcc: required revision is a future revision");
-    kv.compact(pb::CompactionRequest { revision: 40, physical: true }).await.expect("passes");
+    compact_to(&mut kv, 40).await;
     let past = client.hash_kv(pb::HashKvRequest { revision: 35 }).await;
     refused(past, Code::OutOfRange, "etcdserver: mvcc: required revision has been compacted");
     let before = client.hash(pb::HashRequest {}).await.expect("is answered").into_inner();
@@ -157,13 +151,9 @@ async fn hashes_are_etcds_and_outlast_restarts() {
     assert_eq!((before.hash, before.header.is_some()), (after.hash, true));
     for killed in [false, true] {
         drop((kv, client));
-        if killed {
-            server.kill()
-        } else {
-            server.stop().await
-        }
+        server.end(killed).await;
         server.restart().await;
-        (kv, client) = (server.kv().await, maintenance(&server).await);
+        (kv, client) = (server.kv().await, server.maintenance(0).await);
         let again = client.hash(pb::HashRequest {}).await.expect("is answered").into_inner();
         assert_eq!(again.hash, before.hash, "killed: {killed}");
     }
@@ -176,12 +166,11 @@ async fn hashes_are_etcds_and_outlast_restarts() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn move_leader_refuses_an_unknown_member_and_accepts_the_current_leader() {
     let server = Server::start("move-leader", &[]).await;
-    let mut client = maintenance(&server).await;
+    let mut client = server.maintenance(0).await;
     let request = pb::MoveLeaderRequest { target_id: 1 };
     let text = "etcdserver: bad leader transferee";
     refused(client.move_leader(request).await, Code::FailedPrecondition, text);
-    let status = client.status(pb::StatusRequest {}).await.expect("is answered").into_inner();
-    let request = pb::MoveLeaderRequest { target_id: status.leader };
+    let request = pb::MoveLeaderRequest { target_id: server.status(0).await.leader };
     let answer = client.move_leader(request).await.expect("leads already").into_inner();
     assert_eq!(answer.header, None);
 }
@@ -190,10 +179,8 @@ async fn move_leader_refuses_an_unknown_member_and_accepts_the_current_leader() 
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_snapshot_is_complete_padded_and_followed_by_its_checksum() {
     let server = Server::start("snapshot", &[]).await;
-    let (mut kv, mut client) = (server.kv().await, maintenance(&server).await);
-    for number in 0..300 {
-        kv.put(put(&format!("k{number}"), &"v".repeat(500))).await.expect("is put");
-    }
+    server.put_all((0..300).map(|number| put(&format!("k{number}"), &"v".repeat(500)))).await;
+    let mut client = server.maintenance(0).await;
     let mut stream = client.snapshot(pb::SnapshotRequest {}).await.expect("opens").into_inner();
     let (mut all, mut hash) = (Vec::new(), Vec::new());
     while let Some(piece) = stream.message().await.expect("goes on") {
@@ -236,25 +223,23 @@ async fn stream_all(
 async fn the_pieces_of_a_streamed_range_add_up_to_the_answer_of_range() {
     let server = Server::start("range-stream", &["--max-request-bytes=20000"]).await;
     let mut kv = server.kv().await;
-    for number in 0..300 {
-        kv.put(put(&format!("k{number:03}"), &"v".repeat(300))).await.expect("is put");
-    }
+    put_all(&mut kv, (0..300).map(|number| put(&format!("k{number:03}"), &"v".repeat(300)))).await;
     for limit in [0, -1, 5, 10, 11, 100, 300, 301] {
         let request = pb::RangeRequest { limit, ..range("k", "l") };
         let (pieces, streamed) = stream_all(&mut kv, request.clone()).await.expect("is streamed");
-        assert_eq!(streamed, kv.range(request).await.expect("is read").into_inner(), "{limit}");
+        assert_eq!(streamed, read(&kv, request).await, "{limit}");
         assert_eq!(pieces == 1, (1..=10).contains(&limit), "{limit}: {pieces} pieces");
     }
     let old = pb::RangeRequest { revision: 100, keys_only: true, ..range("k", "l") };
     let (_, streamed) = stream_all(&mut kv, old.clone()).await.expect("is streamed");
-    assert_eq!(streamed, kv.range(old).await.expect("is read").into_inner());
+    assert_eq!(streamed, read(&kv, old).await);
     // As in Range, a sort target without an order sorts the keys. The key that was changed last
     // comes last.
     kv.put(put("k000", "again")).await.expect("is put");
     let by_change = pb::RangeRequest { sort_target: 3, ..range("k", "l") };
     let (pieces, streamed) = stream_all(&mut kv, by_change.clone()).await.expect("is streamed");
     assert_eq!(streamed.kvs.last().map(|kv| &kv.key[..]), Some(&b"k000"[..]));
-    assert_eq!((streamed, pieces), (kv.range(by_change).await.expect("is read").into_inner(), 2));
+    assert_eq!((streamed, pieces), (read(&kv, by_change).await, 2));
     let counted = pb::RangeRequest { count_only: true, ..range("k", "l") };
     let (pieces, counted) = stream_all(&mut kv, counted).await.expect("is streamed");
     assert_eq!((pieces, counted.count, counted.kvs.len()), (1, 300, 0));
@@ -312,7 +297,7 @@ async fn a_lock_passes_from_its_holder_to_the_next_waiter() {
     refused(lost, Code::Unknown, "mutex: session is expired");
     refused(locks.lock(ask(99)).await, Code::Unknown, "etcdserver: requested lease not found");
     let own = locks.lock(ask(0)).await.expect("gets a lease of its own").into_inner();
-    let pairs = kv.range(range("door/", "door0")).await.expect("is read").into_inner().kvs;
+    let pairs = read(&kv, range("door/", "door0")).await.kvs;
     assert_eq!((pairs.len(), &pairs[0].key), (1, &own.key));
     assert_eq!(own.key, format!("door/{:x}", pairs[0].lease));
 }
@@ -336,10 +321,7 @@ async fn an_election_is_won_proclaimed_observed_and_resigned() {
     // following values.
     let won = client.campaign(ask(one, "a")).await.expect("is alone").into_inner();
     let leader = won.leader.expect("is there");
-    assert_eq!(
-        (&leader.key[..], &leader.name[..], leader.lease),
-        (&b"post/1"[..], &b"post"[..], 1)
-    );
+    assert!(leader.key == "post/1" && leader.name == "post" && leader.lease == 1, "{leader:?}");
     assert_eq!(won.header.expect("has one").revision, leader.rev);
     let again = client.campaign(ask(one, "b")).await.expect("leads already").into_inner();
     assert_eq!(again.leader.as_ref(), Some(&leader));
@@ -363,10 +345,7 @@ async fn an_election_is_won_proclaimed_observed_and_resigned() {
     let lost = client.proclaim(proclaim(Some(leader), "d")).await;
     refused(lost, Code::Unknown, "election: not leader");
     let won = tokio::time::timeout(PATIENCE, second).await.expect("in time").expect("no panic");
-    assert_eq!(
-        &won.expect("is its turn").into_inner().leader.expect("is there").key[..],
-        b"post/2"
-    );
+    assert_eq!(won.expect("is its turn").into_inner().leader.expect("is there").key, "post/2");
     let values = tokio::time::timeout(PATIENCE, observing).await.expect("in time");
     assert_eq!(values.expect("no panic"), ["a", "b", "c", "z"]);
 }
@@ -388,7 +367,6 @@ async fn observe(mut client: epb::ElectionClient) -> Vec<String> {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn an_empty_store_has_a_size() {
     let server = Server::start("empty-size", &[]).await;
-    let status = maintenance(&server).await.status(pb::StatusRequest {}).await;
-    let status = status.expect("is answered").into_inner();
+    let status = server.status(0).await;
     assert_eq!((status.db_size, status.db_size_in_use), (64, 64));
 }

@@ -12,7 +12,11 @@ use tonic::{Code, Request};
 use crate::proto::mvccpb::event::EventType;
 use crate::proto::stub::Streaming;
 use crate::proto::{etcdserverpb as pb, health as hpb};
-use crate::rig::{Server, delete, get, next_message, put, range, read, refused, within};
+use crate::rig::{
+    Server, compact_to, delete, delete_range, get, lossy, next_message, put, put_all, range, read,
+    refused, within,
+};
+use crate::security::users::with;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -77,16 +81,48 @@ impl Watching {
             assert!(!response.canceled && !response.created, "{response:?}");
             events.extend(response.events.iter().map(|event| {
                 let pair = event.kv.clone().unwrap_or_default();
-                let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-                let before = event.prev_kv.as_ref().map(|pair| text(&pair.value));
                 let kind = if event.r#type() == EventType::Put { "put" } else { "del" };
+                let before = event.prev_kv.as_ref().map(|pair| lossy(&pair.value));
                 let before = before.map_or(String::new(), |value| format!(" was {value}"));
-                let (key, value) = (text(&pair.key), text(&pair.value));
+                let (key, value) = (lossy(&pair.key), lossy(&pair.value));
                 format!("r{} {kind} {key}={value}{before}", pair.mod_revision)
             }));
         }
         events
     }
+}
+
+/// A call that renews leases. It stays open until it is dropped.
+pub(crate) struct Renewing {
+    requests: mpsc::Sender<pb::LeaseKeepAliveRequest>,
+    pub answers: Streaming<pb::LeaseKeepAliveResponse>,
+}
+
+impl Renewing {
+    /// Opens the call with its first renewal. An empty token is left out.
+    pub(crate) async fn open(channel: &Channel, token: &str, id: i64) -> Renewing {
+        let (requests, receiver) = mpsc::channel(4);
+        requests.try_send(pb::LeaseKeepAliveRequest { id }).expect("there is room");
+        let call = with(token, ReceiverStream::new(receiver));
+        let answers = LeaseClient::new(channel.clone()).lease_keep_alive(call).await;
+        Renewing { requests, answers: answers.expect("opens").into_inner() }
+    }
+
+    pub(crate) fn renew(&self, id: i64) {
+        self.requests.try_send(pb::LeaseKeepAliveRequest { id }).expect("the call is open");
+    }
+
+    /// The id and the TTL in the next answer.
+    pub(crate) async fn next(&mut self) -> (i64, i64) {
+        let answer = next_message(&mut self.answers).await;
+        (answer.id, answer.ttl)
+    }
+}
+
+/// The ids of all leases, in the member's order.
+pub(crate) async fn leases(client: &mut LeaseClient) -> Vec<i64> {
+    let answer = client.lease_leases(pb::LeaseLeasesRequest {}).await.expect("is told");
+    answer.into_inner().leases.iter().map(|lease| lease.id).collect()
 }
 
 pub(crate) fn create(watch: pb::WatchCreateRequest) -> pb::WatchRequest {
@@ -102,17 +138,14 @@ pub(crate) fn watch(key: &str, start_revision: i64) -> pb::WatchCreateRequest {
 async fn a_watch_sends_past_events_and_then_new_ones() {
     let server = Server::start("watch", &[]).await;
     let mut kv = server.kv().await;
-    kv.put(put("a", "1")).await.expect("is put");
-    kv.put(put("a", "2")).await.expect("is put");
+    put_all(&mut kv, [put("a", "1"), put("a", "2")]).await;
     kv.delete_range(delete("a")).await.expect("is removed");
     let request = pb::WatchCreateRequest { prev_kv: true, range_end: "b".into(), ..watch("a", 2) };
     let (mut watching, created) = Watching::open(server.channel().await, request).await;
     assert_eq!(created.watch_id, 0);
     let history = ["r2 put a=1", "r3 put a=2 was 1", "r4 del a= was 2"];
     assert_eq!(watching.events(3).await, history);
-    kv.put(put("aa", "3")).await.expect("is put");
-    kv.put(put("c", "elsewhere")).await.expect("is put");
-    kv.put(put("a", "4")).await.expect("is put");
+    put_all(&mut kv, [put("aa", "3"), put("c", "elsewhere"), put("a", "4")]).await;
     assert_eq!(watching.events(2).await, ["r5 put aa=3", "r7 put a=4"]);
 
     watching.ask(RequestUnion::ProgressRequest(pb::WatchProgressRequest {})).await;
@@ -147,11 +180,8 @@ async fn a_watch_is_cancelled_when_invalid_on_request_or_after_a_compaction() {
     let ended = watching.next().await;
     assert!(ended.canceled && ended.watch_id == 5, "{ended:?}");
 
-    for value in 0..5 {
-        kv.put(put("a", &value.to_string())).await.expect("is put");
-    }
-    let request = pb::CompactionRequest { revision: 5, physical: true };
-    kv.compact(request).await.expect("is compacted");
+    put_all(&mut kv, (0..5).map(|value| put("a", &value.to_string()))).await;
+    compact_to(&mut kv, 5).await;
     let created = watching.create(watch("a", 2)).await;
     assert!(!created.canceled, "{created:?}");
     let ended = watching.next().await;
@@ -164,7 +194,8 @@ async fn a_watch_is_cancelled_when_invalid_on_request_or_after_a_compaction() {
 async fn a_lease_keeps_its_keys_for_as_long_as_it_is_kept_alive() {
     let flags = ["--heartbeat-interval=20", "--election-timeout=200"];
     let server = Server::start("lease", &flags).await;
-    let (mut kv, mut lease) = (server.kv().await, LeaseClient::new(server.channel().await));
+    let channel = server.channel().await;
+    let (mut kv, mut lease) = (server.kv().await, LeaseClient::new(channel.clone()));
     let grant = |id, ttl| pb::LeaseGrantRequest { id, ttl };
     let granted = lease.lease_grant(grant(7, 2)).await.expect("is granted").into_inner();
     assert_eq!((granted.id, granted.ttl), (7, 2));
@@ -175,28 +206,23 @@ async fn a_lease_keeps_its_keys_for_as_long_as_it_is_kept_alive() {
     let attached = pb::PutRequest { lease: 7, ..put("leased", "1") };
     kv.put(attached).await.expect("is put");
 
-    let (requests, receiver) = mpsc::channel(4);
-    requests.send(pb::LeaseKeepAliveRequest { id: 7 }).await.expect("there is room");
-    let stream = lease.lease_keep_alive(ReceiverStream::new(receiver)).await;
-    let mut stream = stream.expect("opens").into_inner();
+    let mut renewing = Renewing::open(&channel, "", 7).await;
     let start = Instant::now();
     while start.elapsed() < Duration::from_millis(2_600) {
-        let answer = stream.message().await.expect("no error").expect("goes on");
-        assert_eq!((answer.id, answer.ttl), (7, 2));
+        assert_eq!(renewing.next().await, (7, 2));
         tokio::time::sleep(Duration::from_millis(400)).await;
-        requests.send(pb::LeaseKeepAliveRequest { id: 7 }).await.expect("is open");
+        renewing.renew(7);
     }
-    let answer = stream.message().await.expect("no error").expect("goes on");
-    assert_eq!((answer.id, answer.ttl), (7, 2));
+    assert_eq!(renewing.next().await, (7, 2));
+
     let request = pb::LeaseTimeToLiveRequest { id: 7, keys: true };
     let left = lease.lease_time_to_live(request).await.expect("is told").into_inner();
     assert!(left.granted_ttl == 2 && left.ttl >= 0, "{left:?}");
     assert_eq!(left.keys, ["leased"]);
-    let leases = lease.lease_leases(pb::LeaseLeasesRequest {}).await.expect("is told");
-    assert_eq!(leases.into_inner().leases, [pb::LeaseStatus { id: 7 }]);
-    requests.send(pb::LeaseKeepAliveRequest { id: 99 }).await.expect("is open");
-    let answer = stream.message().await.expect("no error").expect("goes on");
-    assert_eq!((answer.id, answer.ttl), (99, 0), "there is no such lease");
+    assert_eq!(leases(&mut lease).await, [7]);
+
+    renewing.renew(99);
+    assert_eq!(renewing.next().await, (99, 0), "there is no such lease");
 
     assert_eq!(read(&kv, get("leased")).await.count, 1);
     within(PATIENCE, "the lease ends", async || read(&kv, get("leased")).await.count == 0).await;
@@ -216,15 +242,9 @@ async fn leases_are_listed_by_the_time_that_they_have_left() {
     for (id, ttl) in [(9, 600), (4, 600), (7, 300), (1, 600)] {
         lease.lease_grant(pb::LeaseGrantRequest { id, ttl }).await.expect("is granted");
     }
-    let list = async |lease: &mut LeaseClient| {
-        let answer = lease.lease_leases(pb::LeaseLeasesRequest {}).await.expect("is told");
-        answer.into_inner().leases.iter().map(|lease| lease.id).collect::<Vec<_>>()
-    };
-    assert_eq!(list(&mut lease).await, [7, 9, 4, 1]);
-    let renewal = tonic::codegen::tokio_stream::once(pb::LeaseKeepAliveRequest { id: 9 });
-    let mut renewed = lease.lease_keep_alive(renewal).await.expect("opens").into_inner();
-    renewed.message().await.expect("no error").expect("is renewed");
-    assert_eq!(list(&mut lease).await, [7, 4, 1, 9]);
+    assert_eq!(leases(&mut lease).await, [7, 9, 4, 1]);
+    Renewing::open(&server.channel().await, "", 9).await.next().await;
+    assert_eq!(leases(&mut lease).await, [7, 4, 1, 9]);
 }
 
 #[tokio::test]
@@ -235,12 +255,10 @@ async fn revoking_a_lease_removes_its_keys_at_once() {
     let granted = lease.lease_grant(pb::LeaseGrantRequest { id: 0, ttl: 600 }).await;
     let granted = granted.expect("is granted").into_inner();
     assert!(granted.id > 0, "the server has chosen: {granted:?}");
-    for key in ["a", "b"] {
-        let attached = pb::PutRequest { lease: granted.id, ..put(key, "1") };
-        kv.put(attached).await.expect("is put");
-    }
+    let attached = |key| pb::PutRequest { lease: granted.id, ..put(key, "1") };
+    put_all(&mut kv, ["a", "b"].map(attached)).await;
     lease.lease_revoke(pb::LeaseRevokeRequest { id: granted.id }).await.expect("is revoked");
-    let answer = kv.range(range("a", "\0")).await.expect("is read").into_inner();
+    let answer = read(&kv, range("a", "\0")).await;
     assert_eq!((answer.count, answer.header.unwrap_or_default().revision), (0, 4));
 }
 
@@ -288,15 +306,14 @@ async fn a_stopping_member_notifies_its_watchers() {
     for service in ["", "no such"] {
         let request = hpb::HealthCheckRequest { service: service.into() };
         let mut stream = health.watch(request).await.expect("opens").into_inner();
-        told.push((stream.message().await.expect("goes on").expect("says something"), stream));
+        told.push((next_message(&mut stream).await, stream));
     }
     server.terminate();
     use hpb::health_check_response::ServingStatus::{NotServing, ServiceUnknown, Serving};
     for ((first, mut stream), expected) in told.into_iter().zip([Serving, ServiceUnknown]) {
         assert_eq!(first.status(), expected);
         if expected == Serving {
-            let second = stream.message().await.expect("goes on").expect("says something");
-            assert_eq!(second.status(), NotServing);
+            assert_eq!(next_message(&mut stream).await.status(), NotServing);
         }
         // The health watch of an unknown service gets no NOT_SERVING message.
         assert_eq!(stream.message().await.expect_err("ends").code(), Code::Unavailable);
@@ -312,14 +329,11 @@ async fn one_revision_of_many_mebibytes_reaches_a_watcher_whole() {
     let server = Server::start("watch-large", &[]).await;
     let mut kv = server.kv().await;
     let value = "v".repeat(1 << 20);
-    for at in 0..24 {
-        kv.put(put(&format!("a{at:02}"), &value)).await.expect("is put");
-    }
+    put_all(&mut kv, (0..24).map(|at| put(&format!("a{at:02}"), &value))).await;
     let request = pb::WatchCreateRequest { prev_kv: true, range_end: "b".into(), ..watch("a", 26) };
     let (mut watching, created) = Watching::open(server.channel().await, request).await;
     assert!(!created.canceled, "{}", created.cancel_reason);
-    let all = pb::DeleteRangeRequest { range_end: "b".into(), ..delete("a") };
-    kv.delete_range(all).await.expect("are removed");
+    kv.delete_range(delete_range("a", "b")).await.expect("are removed");
     let mut events = 0;
     while events < 24 {
         let response = watching.next().await;

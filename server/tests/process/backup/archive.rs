@@ -12,7 +12,8 @@ use queue::Place;
 use serde_json::Value;
 
 use crate::rig::{
-    Server, blocking_poll, ctl, has_all, http_get, revision, run, scratch, util, util_fails,
+    Server, blocking_poll, ctl, ctl_at, ctl_json, ctl_lines, fails, has_all, listing, revision,
+    run, scratch, util, util_fails,
 };
 
 mod forced;
@@ -23,9 +24,7 @@ mod queue;
 
 /// All keys with their revisions, versions and leases.
 fn all_keys(server: &Server, flags: &[&str]) -> Value {
-    let text = ctl(server, &[&["get", "", "--prefix", "-w", "json"], flags].concat());
-    let mut answer: Value = serde_json::from_str(&text).expect("it is JSON");
-    answer["kvs"].take()
+    ctl_json(server, &[&["get", "", "--prefix"], flags].concat())["kvs"].take()
 }
 
 fn await_revision(from: &[&str], revision: i64) {
@@ -52,8 +51,7 @@ fn json_of(args: &[&str]) -> Value {
 /// Starts a member with the data restored to a point in time.
 async fn restored(name: &str, from: &[&str], moment: &[&str]) -> Server {
     let mut server = Server::prepare(name, &[]);
-    let data_dir = server.layout.data_dir(0).to_string_lossy().into_owned();
-    util(&[&["snapshot", "restore", "--data-dir", &data_dir], from, moment].concat());
+    server.restore(&[from, moment].concat());
     server.restart().await;
     server
 }
@@ -61,21 +59,18 @@ async fn restored(name: &str, from: &[&str], moment: &[&str]) -> Server {
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn every_revision_can_be_restored() {
-    let place = scratch("archive");
-    let url = place.path().join("objects").to_string_lossy().into_owned();
+    let Place { url, scratch: place } = Place::new("archive");
     let mut server = Server::start("archive-source", &["--archive-url", &url]).await;
     ctl(&server, &["lease", "grant", "5000"]);
     let leases = ctl(&server, &["lease", "list"]);
-    let lease = leases.lines().last().expect("there is one").to_owned();
-    ctl(&server, &["put", "a", "1"]);
-    ctl(&server, &["put", "--lease", &lease, "b", "1"]);
+    let lease = leases.lines().last().expect("there is one");
+    ctl_lines(&server, &["put a 1", &format!("put --lease {lease} b 1")]);
     let from = ["--from", &url];
     await_revision(&from, 3);
-    let page = http_get(server.layout.ports[0].0, "/metrics");
+    let page = server.page("/metrics");
     has_all(&page, &["\nholdfast_archive_lag_seconds ", "\nholdfast_archive_gaps_total 0\n"]);
     server.kill_and_restart().await;
-    ctl(&server, &["put", "a", "2"]);
-    ctl(&server, &["del", "b"]);
+    ctl_lines(&server, &["put a 2", "del b"]);
     await_revision(&from, 5);
     ctl(&server, &["put", "a", "3"]);
     // The member writes the rest of the archive before it ends.
@@ -84,16 +79,11 @@ async fn every_revision_can_be_restored() {
     server.restart().await;
 
     for revision in ["3", "4", "6"] {
-        let moment = ["--to-revision", revision];
-        let new = restored("archive-target", &from, &moment).await;
-        assert_eq!(
-            all_keys(&new, &[]),
-            all_keys(&server, &["--rev", revision]),
-            "at revision {revision}"
-        );
+        let new = restored("archive-target", &from, &["--to-revision", revision]).await;
+        let wanted = all_keys(&server, &["--rev", revision]);
+        assert_eq!(all_keys(&new, &[]), wanted, "at revision {revision}");
         assert_eq!(ctl(&new, &["lease", "list"]), leases);
-        let (_, old) =
-            run("ctl", &["--endpoints", &new.layout.client_url(0), "get", "a", "--rev=7"]);
+        let (_, old) = ctl_at(&new.client_url(0), &["get", "a", "--rev=7"]);
         assert!(old.contains("has been compacted"), "clients start over: {old}");
     }
     let newest = restored("archive-newest", &from, &[]).await;
@@ -132,11 +122,10 @@ async fn entries_keep_their_times_when_they_are_archived_after_a_restart() {
     server.kill();
     place.come_back();
     let restore = |name: &str, moment: &[&str]| {
-        let folder = place.scratch.path().join(name).to_string_lossy().into_owned();
+        let folder = place.path(name);
         run("util", &[&["snapshot", "restore", "--data-dir", &folder], &from[..], moment].concat())
     };
-    let (succeeded, refused) = restore("past-the-end", &["--to-time", &after]);
-    assert!(!succeeded && refused.contains("complete only up to"), "{refused}");
+    fails(restore("past-the-end", &["--to-time", &after]), "complete only up to");
 
     server.restart().await;
     await_revision(&from, 4);
@@ -155,14 +144,11 @@ async fn entries_keep_their_times_when_they_are_archived_after_a_restart() {
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_restored_cluster_goes_on_with_its_archive() {
-    let place = scratch("archive-again");
-    let url = place.path().join("objects").to_string_lossy().into_owned();
+    let Place { url, scratch: place } = Place::new("archive-again");
     let mut server = Server::start("archive-restored", &["--archive-url", &url]).await;
     // Wait for the first snapshot, because the archive can restore no revision before it.
     await_revision(&["--from", &url], 1);
-    for value in ["1", "2", "3"] {
-        ctl(&server, &["put", "a", value]);
-    }
+    ctl_lines(&server, &["put a 1", "put a 2", "put a 3"]);
     await_revision(&["--from", &url], 4);
     server.stop().await;
     fs::remove_dir_all(server.layout.data_dir(0)).expect("it is ours");
@@ -175,10 +161,8 @@ async fn a_restored_cluster_goes_on_with_its_archive() {
     await_revision(&["--from", &url], first + 1);
 
     let listed = util(&["snapshot", "list", "--from", &url]);
-    has_all(
-        &listed,
-        &["timeline 1:\nrevisions 1 to 4, ", &format!("timeline 2:\nrevisions {first} to ")],
-    );
+    let second = format!("timeline 2:\nrevisions {first} to ");
+    has_all(&listed, &["timeline 1:\nrevisions 1 to 4, ", &second]);
     for (moment, value) in [
         (&["--to-revision", "3"], "2"),
         (&["--to-revision", &first.to_string()], "1"),
@@ -191,10 +175,8 @@ async fn a_restored_cluster_goes_on_with_its_archive() {
     }
     let work = place.path().to_string_lossy();
     let proof = util(&["snapshot", "verify", "--all", "--from", &url, "--work-dir", &work]);
-    has_all(
-        &proof,
-        &["timeline 1:", "whole, up to revision 4\n", &format!("up to revision {}\n", first + 1)],
-    );
+    let second = format!("up to revision {}\n", first + 1);
+    has_all(&proof, &["timeline 1:", "whole, up to revision 4\n", &second]);
 }
 
 /// The secret key of this test. The member takes the public key from it.
@@ -203,18 +185,15 @@ const SECRET: &str = "AGE-SECRET-KEY-1WDCLEQ4FJ50EGGZYGKDMGKPLJSTKQ7VNNDXU3U2ZMV
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn an_encrypted_archive_needs_its_key() {
-    let place = scratch("archive-encrypted");
-    let path = |name: &str| place.path().join(name).to_string_lossy().into_owned();
-    let (url, key) = (path("objects"), path("key"));
-    fs::write(&key, SECRET).expect("is written");
+    let place = Place::new("archive-encrypted");
+    let (url, key) = (place.url.clone(), place.key_file("key", &[SECRET]));
     let flags = ["--archive-url", &url, "--archive-keys", &key];
     let server = Server::start("archive-secret", &flags).await;
     ctl(&server, &["put", "a", "confidential"]);
     await_revision(&["--from", &url], 2);
     let mut folders = vec![Path::new(&url).to_owned()];
     while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(folder).expect("it is listed") {
-            let path = entry.expect("it is listed").path();
+        for path in listing(folder) {
             if path.is_dir() {
                 // The objects named `member` and `complete` are empty.
                 let is_empty = path.ends_with("member") || path.ends_with("complete");
@@ -243,15 +222,14 @@ async fn a_member_serves_while_its_archive_fails() {
     let mut server = Server::start("archive-no-place", &flags).await;
     await_revision(&["--from", flags[1]], 1);
     server.kill();
-    let cluster =
-        fs::read_dir(&url).expect("it is there").next().expect("there is one").expect("is read");
-    fs::remove_dir_all(cluster.path()).expect("it is ours");
-    fs::create_dir(cluster.path()).expect("is made");
-    fs::write(cluster.path().join("base"), "in the way").expect("is written");
+    let cluster = listing(&url).remove(0);
+    fs::remove_dir_all(&cluster).expect("it is ours");
+    fs::create_dir(&cluster).expect("is made");
+    fs::write(cluster.join("base"), "in the way").expect("is written");
     server.restart().await;
     server.says("no snapshot can be written to the archive").await;
     ctl(&server, &["put", "a", "1"]);
-    let page = http_get(server.layout.ports[0].0, "/metrics");
+    let page = server.page("/metrics");
     assert!(!page.contains("\nholdfast_archive_lag_seconds 0\n"), "{page}");
     await_status(&server, |status| status.contains("the archive cannot be written: "));
     server.kill();

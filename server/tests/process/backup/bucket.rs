@@ -11,7 +11,7 @@ use holdfast_tls::suites::Protocol;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
-use crate::rig::{Server, ctl, has_all, holdfast, scratch};
+use crate::rig::{Server, ctl, holdfast, lossy, scratch};
 
 /// The error that a tool prints when it has reached the bucket and found it empty.
 const REACHED: &str = "no archive found";
@@ -21,7 +21,7 @@ fn list(endpoint: &str, changes: &[(&str, &str)]) -> String {
     let mut command = holdfast(&["util", "snapshot", "list", "--from", "s3://bucket/a"]);
     let output = command.env_clear().envs(mock_s3::variables(endpoint, changes)).output();
     let output = output.expect("the binary runs");
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    let said = lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{changes:?}: {said}");
     said
 }
@@ -98,7 +98,7 @@ async fn a_wrong_variable_refuses_each_start_and_a_failing_bucket_only_the_first
     });
     let (plain, secure) = (format!("http://{read_only}"), format!("https://{read_only}"));
     start(&mut server, &plain, &[]);
-    has_all(&server.ends(0, 1), &["cannot found a cluster", "AccessDenied"]);
+    server.ends(0, 1, &["cannot found a cluster", "AccessDenied"]);
 
     let archive = server.layout.flags.pop().expect("it was given");
     server.restart().await;
@@ -110,7 +110,7 @@ async fn a_wrong_variable_refuses_each_start_and_a_failing_bucket_only_the_first
         (&secure, "AWS_CA_BUNDLE", "/no/such.pem"),
     ] {
         start(&mut server, endpoint, &[(name, value)]);
-        has_all(&server.ends(0, 1), &["cannot open the archive", name]);
+        server.ends(0, 1, &["cannot open the archive", name]);
     }
     start(&mut server, &plain, &[]);
     server.answers().await;
@@ -127,11 +127,8 @@ fn variables_name_the_trusted_certificates() {
     let endpoint = format!("https://{address}");
     assert!(!list(&endpoint, &[]).contains(REACHED), "the certificate is unknown");
     expect(&endpoint, &[("AWS_CA_BUNDLE", &file)], REACHED);
-    expect(
-        &endpoint,
-        &[("SSL_CERT_DIR", &format!("/no/such:{}", folder.path().display()))],
-        REACHED,
-    );
+    let folders = format!("/no/such:{}", folder.path().display());
+    expect(&endpoint, &[("SSL_CERT_DIR", &folders)], REACHED);
     expect(&address, &[("SSL_CERT_FILE", &file)], REACHED);
     expect(&endpoint, &[("AWS_CA_BUNDLE", "/no/such.pem")], "AWS_CA_BUNDLE /no/such.pem");
 }

@@ -2,42 +2,31 @@
 //! revisions, leases and users.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use holdfast_jepsen::harness::gunzip;
 use serde_json::Value;
 
-use crate::rig::{Cluster, Server, blocking_poll, ctl, run, util};
+use crate::rig::{
+    Cluster, Server, blocking_poll, ctl, ctl_at, ctl_json, ctl_lines, has_all, parsed, run, text,
+    util,
+};
 
 /// A member's answer about its keys, without the member's id.
 fn keys(server: &Server, args: &[&str]) -> Value {
-    let all = ["get", "", "--prefix", "-w", "json"];
-    let text = ctl(server, &[&all[..], args].concat());
-    let mut answer: Value = serde_json::from_str(&text).expect("it is JSON");
+    let mut answer = ctl_json(server, &[&["get", "", "--prefix"], args].concat());
     let revision = answer["header"]["revision"].take();
     answer["header"] = revision;
     answer
 }
 
 fn hash(server: &Server, args: &[&str]) -> Value {
-    let text = ctl(server, &[&["endpoint", "hashkv", "-w", "json"], args].concat());
-    let answer: Value = serde_json::from_str(&text).expect("it is JSON");
-    answer[0]["HashKV"]["hash"].clone()
+    ctl_json(server, &[&["endpoint", "hashkv"], args].concat())[0]["HashKV"]["hash"].take()
 }
 
-/// Restores a snapshot for a member, without starting it. Also returns the tool's output.
-fn restored(name: &str, snapshot: &Path, flags: &[&str]) -> (Server, String) {
-    let server = Server::prepare(name, &[]);
-    let data_dir = server.layout.data_dir(0).to_string_lossy().into_owned();
-    let snapshot = snapshot.to_string_lossy().into_owned();
-    let args = ["snapshot", "restore", &snapshot, "--data-dir", &data_dir];
-    let text = util(&[&args[..], flags].concat());
-    (server, text)
-}
-
-fn unpacked(server: &Server, fixture: &str) -> PathBuf {
+fn unpacked(server: &Server, fixture: &str) -> String {
     let bytes = gunzip(&Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(fixture));
-    let file = server.layout.data_dir(0).with_extension("db");
+    let file = server.path("unpacked.db");
     fs::write(&file, bytes).expect("is written");
     file
 }
@@ -45,31 +34,23 @@ fn unpacked(server: &Server, fixture: &str) -> PathBuf {
 #[tokio::test]
 async fn a_restored_member_goes_on_where_the_snapshot_was_made() {
     let server = Server::start("restore-source", &[]).await;
-    for value in ["1", "2", "3"] {
-        ctl(&server, &["put", "a", value]);
-    }
-    ctl(&server, &["put", "gone", "x"]);
-    ctl(&server, &["del", "gone"]);
+    ctl_lines(&server, &["put a 1", "put a 2", "put a 3", "put gone x", "del gone"]);
     ctl(&server, &["lease", "grant", "5000"]);
     let leases = ctl(&server, &["lease", "list"]);
     let lease = leases.lines().last().expect("there is one").to_owned();
-    ctl(&server, &["put", "--lease", &lease, "held", "1"]);
-    ctl(&server, &["compaction", "3"]);
-    let file = server.layout.data_dir(0).with_extension("db");
-    let snapshot = file.to_string_lossy().into_owned();
+    ctl_lines(&server, &[&format!("put --lease {lease} held 1"), "compaction 3"]);
+    let snapshot = server.path("saved.db");
     ctl(&server, &["snapshot", "save", &snapshot]);
 
     let status = util(&["snapshot", "status", &snapshot]);
     assert!(status.contains(", 7, 2, ") && status.ends_with(", 3.7.0\n"), "{status}");
-    let told = util(&["hashkv", &snapshot, "-w", "json"]);
-    let told: Value = serde_json::from_str(&told).expect("it is JSON");
-    assert_eq!(told["hash"], hash(&server, &[]));
+    assert_eq!(parsed(&util(&["hashkv", &snapshot, "-w", "json"]))["hash"], hash(&server, &[]));
 
-    let (mut new, text) = restored("restore-target", &file, &["--bump-revision=0"]);
-    assert!(text.contains("revision 7, ") && text.contains("added member "), "{text}");
-    assert!(text.contains("\trestored snapshot\t"), "{text}");
-    let text = util(&["defrag", "--data-dir", &new.layout.data_dir(0).to_string_lossy()]);
-    assert!(text.contains("\tfinished defragmenting directory\t"), "{text}");
+    let mut new = Server::prepare("restore-target", &[]);
+    let data_dir = text(&new.layout.data_dir(0));
+    let said = new.restore(&[&snapshot, "--bump-revision=0"]);
+    has_all(&said, &["revision 7, ", "added member ", "\trestored snapshot\t"]);
+    has_all(&util(&["defrag", "--data-dir", &data_dir]), &["\tfinished defragmenting directory\t"]);
     new.restart().await;
     for revision in ["3", "4", "5", "6", "7"] {
         let at = ["--rev", revision];
@@ -85,7 +66,6 @@ async fn a_restored_member_goes_on_where_the_snapshot_was_made() {
     new.kill_and_restart().await;
     assert_eq!(keys(&new, &[])["header"], 8);
 
-    let data_dir = new.layout.data_dir(0).to_string_lossy().into_owned();
     let (_, text) = run("util", &["snapshot", "restore", &snapshot, "--data-dir", &data_dir]);
     assert_eq!(text, format!("Error: data-dir \"{data_dir}\" not empty or could not be read\n"));
 }
@@ -97,8 +77,7 @@ fn a_damaged_snapshot_is_refused_and_leaves_only_the_mark() {
     let file = unpacked(&place, "storage/etcdfile/tests/fixtures/3.7.db.gz");
     let whole = fs::read(&file).expect("it is there");
     let data_dir = place.layout.data_dir(0);
-    let paths = [&file, &data_dir].map(|path| path.to_string_lossy().into_owned());
-    let args = ["snapshot", "restore", &paths[0], "--data-dir", &paths[1]];
+    let args = ["snapshot", "restore", &file, "--data-dir", &text(&data_dir)];
     let refused = |more: &[&str]| {
         let (succeeded, text) = run("util", &[&args[..], more].concat());
         assert!(!succeeded && text.starts_with("Error: "), "{text}");
@@ -114,7 +93,7 @@ fn a_damaged_snapshot_is_refused_and_leaves_only_the_mark() {
     let stored = format!("{:?}", &whole[whole.len() - 32..]).replace(',', "");
     let text = refused(&[]);
     assert!(text.starts_with(&format!("Error: expected sha256 {stored}, got [")), "{text}");
-    assert!(text.contains(&format!("{}: the snapshot is damaged", paths[0])), "{text}");
+    assert!(text.contains(&format!("{file}: the snapshot is damaged")), "{text}");
     // The checksum of a long file is verified in parallel with the import, which succeeds here.
     let (database, sum) = whole.split_at(whole.len() - 32);
     fs::write(&file, [database, &vec![0; 9 << 20], sum].concat()).expect("is written");
@@ -123,13 +102,11 @@ fn a_damaged_snapshot_is_refused_and_leaves_only_the_mark() {
     let at = whole.windows(9).position(|part| part == b"\0\0\0\0\0\0\0\x07_").expect("r7");
     changed[at + 8] = b'-';
     fs::write(&file, &changed).expect("is written");
-    let text = refused(&["--skip-hash-check"]);
-    assert!(text.contains("damaged"), "{text}");
+    has_all(&refused(&["--skip-hash-check"]), &["damaged"]);
     for lost in [1, 32] {
         fs::write(&file, &whole[..whole.len() - lost]).expect("is written");
-        let text = refused(&[]);
-        assert!(text.contains("snapshot missing hash but --skip-hash-check=false"), "{text}");
-        assert!(text.contains("copy it again"), "{text}");
+        let parts = ["snapshot missing hash but --skip-hash-check=false", "copy it again"];
+        has_all(&refused(&[]), &parts);
     }
     for bytes in [0, 100, 9000, whole.len() / 2] {
         fs::write(&file, &whole[..bytes]).expect("is written");
@@ -145,11 +122,8 @@ fn a_damaged_snapshot_is_refused_and_leaves_only_the_mark() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn three_restored_members_form_a_cluster() {
     let source = Server::start("restore-three-source", &[]).await;
-    for key in ["a", "b", "c"] {
-        ctl(&source, &["put", key, "1"]);
-    }
-    let file = source.layout.data_dir(0).with_extension("db");
-    let snapshot = file.to_string_lossy().into_owned();
+    ctl_lines(&source, &["put a 1", "put b 1", "put c 1"]);
+    let snapshot = source.path("saved.db");
     ctl(&source, &["snapshot", "save", &snapshot]);
 
     let mut cluster = Cluster::prepare("restore-three", 3);
@@ -158,10 +132,9 @@ async fn three_restored_members_form_a_cluster() {
         cluster.start(at);
     }
     let urls = [0, 1, 2].map(|at| cluster.client_url(at)).join(",");
-    let ask = |args: &[&str]| run("ctl", &[&["--endpoints", &urls], args].concat());
+    let ask = |args: &[&str]| ctl_at(&urls, args);
     blocking_poll("a member leads", || ask(&["put", "d", "1"]));
-    let hashes = ask(&["endpoint", "hashkv", "-w", "json"]).1;
-    let hashes: Value = serde_json::from_str(&hashes).expect("it is JSON");
+    let hashes = parsed(&ask(&["endpoint", "hashkv", "-w", "json"]).1);
     let of = |at: usize| &hashes[at]["HashKV"];
     let revisions = ["hash_revision", "compact_revision"].map(|name| of(0)[name].as_i64());
     assert_eq!(revisions, [Some(1005), Some(1004)]);
@@ -176,11 +149,9 @@ async fn three_restored_members_form_a_cluster() {
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn snapshots_of_all_versions_are_restored() {
-    let place = Server::prepare("restore-dump", &[]);
-    let file = unpacked(&place, "server/tests/fixtures/dump1.db.gz");
-    let (mut new, _) = restored("restore-dump-1", &file, &["--bump-revision=0"]);
-    new.launch();
-    new.says("ready to serve").await;
+    let mut new = Server::prepare("restore-dump", &[]);
+    new.restore(&[&unpacked(&new, "server/tests/fixtures/dump1.db.gz"), "--bump-revision=0"]);
+    new.serves().await;
     let user = ["--user", "root:secret"];
     assert_eq!(hash(&new, &user), 3_717_378_749_u64);
     let found = keys(&new, &user);
@@ -193,17 +164,16 @@ async fn snapshots_of_all_versions_are_restored() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn snapshots_of_etcd_have_the_hashes_that_etcd_gives_them() {
     for (version, stored) in [("3.4", ""), ("3.5", ""), ("3.6", "3.6.0"), ("3.7", "3.7.0")] {
-        let place = Server::prepare("restore-etcd", &[]);
-        let file = unpacked(&place, &format!("storage/etcdfile/tests/fixtures/{version}.db.gz"));
-        let status = util(&["snapshot", "status", &file.to_string_lossy()]);
+        let mut new = Server::prepare("restore-etcd", &[]);
+        let file = unpacked(&new, &format!("storage/etcdfile/tests/fixtures/{version}.db.gz"));
+        let status = util(&["snapshot", "status", &file]);
         assert!(status.ends_with(&format!(", {stored}\n")), "{version}: {status}");
-        let (mut new, _) = restored("restore-etcd-new", &file, &[]);
-        new.launch();
-        new.says("ready to serve").await;
+        new.restore(&[&file]);
+        new.serves().await;
         for (revision, wanted) in HASHES {
             let found = hash(&new, &["--user", "root:secret", "--rev", revision]);
             assert_eq!(found, wanted, "{version} at revision {revision}");
-            let told = util(&["hashkv", &file.to_string_lossy(), "--rev", revision]);
+            let told = util(&["hashkv", &file, "--rev", revision]);
             assert!(told.starts_with(&format!("{wanted}, ")), "{version}: {told}");
         }
         let leases = ctl(&new, &["--user", "root:secret", "lease", "list"]);

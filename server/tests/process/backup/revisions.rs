@@ -1,34 +1,27 @@
 //! Tests that a restored cluster gives out no revision a second time.
 
-use std::fs;
-
-use crate::rig::{Server, ctl, has_all, revision, run, util};
+use crate::rig::{Server, ctl, ctl_lines, fails, has_all, revision, run, util};
 
 fn save(server: &Server, name: &str) -> String {
-    let file = server.layout.dir.join(name).to_string_lossy().into_owned();
+    let file = server.path(name);
     ctl(server, &["snapshot", "save", &file]);
     file
 }
 
 /// Replaces the member's data by a snapshot, and returns the output of the restore.
 async fn roll_back(server: &mut Server, snapshot: &str, flags: &[&str]) -> String {
-    server.kill();
-    let data_dir = server.layout.data_dir(0);
-    fs::remove_dir_all(&data_dir).expect("it is ours");
-    let restore = ["snapshot", "restore", snapshot, "--data-dir", &data_dir.to_string_lossy()];
-    let said = util(&[&restore[..], flags].concat());
+    server.lose_data(0);
+    let said = server.restore(&[&[snapshot], flags].concat());
     server.restart().await;
     said
 }
 
 /// Checks that the history ends at revision 3 and goes on at `first`.
 fn assert_skips(server: &Server, first: i64) {
-    let endpoint = format!("--endpoints=127.0.0.1:{}", server.layout.ports[0].0);
+    let endpoint = format!("--endpoints=127.0.0.1:{}", server.port());
     for (revision, value) in [(2, "1"), (3, "2"), (first, "2")] {
-        assert_eq!(
-            ctl(server, &["get", "a", &format!("--rev={revision}")]),
-            format!("a\n{value}\n")
-        );
+        let found = ctl(server, &["get", "a", &format!("--rev={revision}")]);
+        assert_eq!(found, format!("a\n{value}\n"));
     }
     for skipped in [4, first - 1] {
         let (at, number) = (format!("--rev={skipped}"), skipped.to_string());
@@ -37,8 +30,7 @@ fn assert_skips(server: &Server, first: i64) {
             &["endpoint", "hashkv", &at],
             &["compaction", "--physical", &number],
         ] {
-            let (is_done, said) = run("ctl", &[call, &[&endpoint]].concat());
-            assert!(!is_done && said.contains("has been compacted"), "{call:?}: {said}");
+            fails(run("ctl", &[call, &[&endpoint]].concat()), "has been compacted");
         }
         let (_, said) = run("ctl", &["watch", "a", &at, "-w", "json", &endpoint]);
         has_all(&said, &[&format!(r#""CompactRevision":{first},"#)]);
@@ -48,9 +40,7 @@ fn assert_skips(server: &Server, first: i64) {
 #[tokio::test]
 async fn each_restore_begins_above_all_earlier_histories_and_keeps_the_old_revisions() {
     let mut server = Server::start("raise", &[]).await;
-    for value in ["1", "2"] {
-        ctl(&server, &["put", "a", value]);
-    }
+    ctl_lines(&server, &["put a 1", "put a 2"]);
     let old = save(&server, "old.db");
     ctl(&server, &["put", "a", "lost"]);
     let said = roll_back(&mut server, &old, &[]).await;
@@ -63,10 +53,8 @@ async fn each_restore_begins_above_all_earlier_histories_and_keeps_the_old_revis
 
     // No key has the newest revision of this snapshot.
     let idle = save(&server, "idle.db");
-    has_all(
-        &util(&["snapshot", "status", &idle, "-w", "fields"]),
-        &[&format!(r#""Revision" : {first}"#)],
-    );
+    let status = util(&["snapshot", "status", &idle, "-w", "fields"]);
+    has_all(&status, &[&format!(r#""Revision" : {first}"#)]);
     roll_back(&mut server, &idle, &["--bump-revision=0"]).await;
     assert_eq!(revision(&server), first);
     assert_skips(&server, first);

@@ -9,7 +9,7 @@ use pb::{ClusterClient, KvClient};
 
 use crate::proto::etcdserverpb as pb;
 use crate::rig::name_server::NameServer;
-use crate::rig::{Cluster, Server, binary, ctl, ctl_lines, has_all, put};
+use crate::rig::{Cluster, Server, binary, ctl, ctl_lines, put};
 use crate::security::users::log_in;
 
 #[tokio::test]
@@ -50,12 +50,9 @@ async fn a_long_dns_answer_is_fetched_over_tcp() {
 /// Starts a member whose flags do not list the initial cluster.
 fn start(cluster: &mut Cluster, at: usize, flags: &[&str], name_server: Option<&NameServer>) {
     let mut command = cluster.command(at);
+    command.envs(name_server.map(|server| (NAME_SERVER, server.address.to_string())));
     // An empty list counts as none.
-    command.arg("--initial-cluster=").args(flags);
-    if let Some(server) = name_server {
-        command.env(NAME_SERVER, server.address.to_string());
-    }
-    cluster.start_as(at, &mut command);
+    cluster.start_as(at, command.arg("--initial-cluster=").args(flags));
 }
 
 /// Writes through a member. Returns the names of all members.
@@ -75,19 +72,14 @@ async fn members_find_each_other_by_srv_records() {
     let mut cluster = Cluster::prepare("by-records", 3);
     let ports: Vec<u16> = cluster.layout.ports.iter().map(|(_, peer)| *peer).collect();
     let service = "_etcd-server-prod._tcp.one.test";
-    let server = NameServer::start(&[
-        (service, 0, 0, ports[0], "localhost"),
-        (service, 0, 0, ports[1], "localhost"),
-    ]);
+    let server = NameServer::start(&[0, 1].map(|at| (service, 0, 0, ports[at], "localhost")));
     let flags = ["--discovery-srv=one.test", "--discovery-srv-name=prod"];
     start(&mut cluster, 0, &flags, Some(&server));
     start(&mut cluster, 1, &flags, Some(&server));
     assert_eq!(names(&cluster, 1).await, ["m1", "m2"]);
     start(&mut cluster, 2, &flags, Some(&server));
-    has_all(
-        &cluster.ends(2, 1),
-        &["cannot find local etcd member \\\"m3\\\" in SRV records", "0=http://localhost:"],
-    );
+    let missing = "cannot find local etcd member \\\"m3\\\" in SRV records";
+    cluster.ends(2, 1, &[missing, "0=http://localhost:"]);
 }
 
 #[tokio::test]
@@ -110,10 +102,10 @@ async fn members_find_each_other_through_another_cluster() {
     start(&mut cluster, 1, &flags, None);
     assert_eq!(names(&cluster, 0).await, ["m1", "m2"]);
     start(&mut cluster, 2, &flags, None);
-    has_all(&cluster.ends(2, 1), &["discovery: cluster is full: 2 members have registered"]);
+    cluster.ends(2, 1, &["discovery: cluster is full: 2 members have registered"]);
     let unknown = ["--discovery-token=other", &endpoints];
     start(&mut cluster, 2, &unknown, None);
-    has_all(&cluster.ends(2, 1), &["size key not found", "/_etcd/registry/other/_config/size 3"]);
+    cluster.ends(2, 1, &["size key not found", "/_etcd/registry/other/_config/size 3"]);
     // A member with data does not ask the discovery service.
     service.kill();
     start(&mut cluster, 0, &flags, None);

@@ -6,13 +6,15 @@
 
 use std::time::Duration;
 
-use pb::{ClusterClient, MaintenanceClient};
+use pb::ClusterClient;
 use tonic::{Code, Request};
 
 use crate::api::streams::{Watching, watch};
 use crate::proto::stub::Streaming;
 use crate::proto::{etcdserverpb as pb, health as hpb, v3electionpb as epb};
-use crate::rig::{Cluster, blocking_poll, get, has_all, poll, put, run, until, until_page};
+use crate::rig::{
+    Cluster, READY, blocking_poll, ctl_at, get, has_all, poll, put, succeeds, until, until_page,
+};
 use crate::telemetry::metrics;
 
 mod forced;
@@ -62,11 +64,6 @@ impl Cluster {
         cluster.member_list(request).await.expect("it lists").into_inner().members
     }
 
-    async fn status(&self, at: usize) -> pb::StatusResponse {
-        let mut maintenance = MaintenanceClient::new(self.channel(at).await);
-        maintenance.status(pb::StatusRequest {}).await.expect("it answers").into_inner()
-    }
-
     async fn id(&self, at: usize) -> u64 {
         self.status(at).await.header.expect("a status has a header").member_id
     }
@@ -75,11 +72,9 @@ impl Cluster {
         poll("a member leads", async || self.status(asked).await.leader, |id| *id != 0).await
     }
 
-    /// Runs `holdfast ctl` at a member. Returns its output, and whether it succeeded.
-    fn ctl(&self, at: usize, args: &[&str]) -> (String, bool) {
-        let more = ["--endpoints", &self.client_url(at), "--command-timeout", "20s"];
-        let (well, said) = run("ctl", &[args, &more].concat());
-        (said, well)
+    /// Runs `holdfast ctl` at a member. Returns whether it succeeded, and its output.
+    fn ctl(&self, at: usize, args: &[&str]) -> (bool, String) {
+        ctl_at(&self.client_url(at), &[args, &["--command-timeout", "20s"]].concat())
     }
 
     /// Retries a change until it is made, because a request is lost if its leader fails, and a busy
@@ -87,7 +82,7 @@ impl Cluster {
     /// already made.
     fn change(&self, at: usize, args: &[&str], made: &str) -> String {
         blocking_poll(&format!("{args:?} is made"), || {
-            let (said, well) = self.ctl(at, args);
+            let (well, said) = self.ctl(at, args);
             (well || said.contains(made), said)
         })
     }
@@ -106,13 +101,12 @@ async fn a_learner_joins_and_is_promoted_and_the_removed_leader_cannot_return() 
         has_all(&said, &[" added as learner to cluster ", "ETCD_NAME=\"m3\"", "m3=http://"]);
     }
     cluster.start_in(2, &[0, 1, 2], "existing", &[]);
-    cluster.says(2, "ready to serve client requests").await;
+    cluster.says(2, READY).await;
     assert!(cluster.has(2, "before").await, "a learner serves what it has");
     let mut kv = cluster.kv(2).await;
     let refused = kv.range(get("before")).await.expect_err("a linearizable read");
     assert_eq!(refused.message(), "etcdserver: rpc not supported for learner");
-    let (said, _) = cluster.ctl(2, &["member", "list"]);
-    has_all(&said, &["rpc not supported for learner"]);
+    has_all(&cluster.ctl(2, &["member", "list"]).1, &["rpc not supported for learner"]);
 
     let joined = format!("{:x}", cluster.id(2).await);
     cluster.change(1, &["member", "promote", &joined], "can only promote a learner member\n");
@@ -124,14 +118,13 @@ async fn a_learner_joins_and_is_promoted_and_the_removed_leader_cannot_return() 
     let old = if cluster.id(0).await == leader { 0 } else { 1 };
     let (old, stays) = if cluster.id(2).await == leader { (2, 0) } else { (old, 1 - old) };
     cluster.change(stays, &["member", "remove", &format!("{leader:x}")], "member not found");
-    let said = cluster.ends(old, 0);
-    has_all(&said, &["the member has been permanently removed from the cluster"]);
+    cluster.ends(old, 0, &["the member has been permanently removed from the cluster"]);
     cluster.put(stays, "without").await;
     assert_eq!(cluster.members(stays).await.len(), 2);
 
     // The removed member must not return, whether it has its data or not.
     cluster.start_in(old, &[0, 1, 2], "new", &[]);
-    has_all(&cluster.ends(old, 0), &["permanently removed"]);
+    cluster.ends(old, 0, &["permanently removed"]);
     cluster.put(stays, "still").await;
 }
 
@@ -140,16 +133,13 @@ async fn a_learner_joins_and_is_promoted_and_the_removed_leader_cannot_return() 
 async fn a_member_that_lost_its_data_does_not_come_back_under_its_id() {
     let mut cluster = Cluster::begin("lost-data", 3, 3);
     cluster.put(0, "a").await;
-    for at in 0..3 {
-        cluster.says(at, "ready to serve client requests").await;
-    }
-    cluster.kill(2);
-    std::fs::remove_dir_all(cluster.layout.data_dir(2)).expect("its data can be removed");
+    cluster.all_serve().await;
+    cluster.lose_data(2);
     for state in ["new", "existing"] {
         cluster.start_in(2, &[0, 1, 2], state, &[]);
         // The peers refuse the wiped member during its startup check. If none answers that check in
         // time, they refuse it when it connects.
-        let said = cluster.ends(2, 1);
+        let said = cluster.ends(2, 1, &[]);
         let told = ["has already been bootstrapped", "is not the one the cluster knows it by"];
         assert!(told.iter().any(|told| said.contains(told)), "{said}");
         drop(std::fs::remove_dir_all(cluster.layout.data_dir(2)));
@@ -158,8 +148,7 @@ async fn a_member_that_lost_its_data_does_not_come_back_under_its_id() {
     // others notice.
     let update = ["member", "update", "77", "--peer-urls=http://h:1"];
     let unknown = "etcdserver: member not found";
-    let said = cluster.change(0, &update, unknown);
-    assert!(said.contains(unknown), "{said}");
+    has_all(&cluster.change(0, &update, unknown), &[unknown]);
 }
 
 /// The wiped member starts while no peer is running that could refuse it. If it voted, the member
@@ -169,7 +158,7 @@ async fn a_member_that_lost_its_data_does_not_come_back_under_its_id() {
 async fn a_member_whose_folder_was_deleted_does_not_vote() {
     let mut cluster = Cluster::begin("reset", 3, 3);
     for at in 0..3 {
-        cluster.says(at, "ready to serve client requests").await;
+        cluster.says(at, READY).await;
         cluster.put(at, "a").await;
     }
     // Let member 1 catch up. It can refuse the wiped member only if its log has the random id of
@@ -179,9 +168,7 @@ async fn a_member_whose_folder_was_deleted_does_not_vote() {
     }
     cluster.kill(1);
     cluster.put(0, "b").await;
-    for at in [0, 2] {
-        cluster.kill(at);
-    }
+    cluster.kill_together(&[0, 2]);
     std::fs::remove_dir_all(cluster.layout.member_dir(2)).expect("its data can be removed");
     std::fs::remove_file(cluster.layout.log(2)).expect("is there");
     cluster.start_in(2, &[0, 1, 2], "new", &[]);
@@ -190,7 +177,7 @@ async fn a_member_whose_folder_was_deleted_does_not_vote() {
     let put = tokio::time::timeout(Duration::from_secs(3), cluster.put(1, "c"));
     assert!(put.await.is_err(), "the two members have made a majority");
     cluster.start_in(0, &[0, 1, 2], "new", &[]);
-    has_all(&cluster.ends(2, 1), &["is not the one the cluster knows it by"]);
+    cluster.ends(2, 1, &["is not the one the cluster knows it by"]);
     cluster.put(1, "c").await;
     assert!(cluster.has(1, "b").await);
 }
@@ -208,11 +195,10 @@ async fn the_sole_founder_of_a_grown_cluster_is_refused_after_losing_its_data() 
         cluster.start_in(at, &(0..=at).collect::<Vec<_>>(), "existing", &[]);
         cluster.put(at, "b").await;
     }
-    cluster.kill(0);
-    std::fs::remove_dir_all(cluster.layout.data_dir(0)).expect("its data can be removed");
+    cluster.lose_data(0);
     for told in ["is not the one the cluster knows it by", "may not be used again"] {
         cluster.start_in(0, &[0], "new", &[]);
-        has_all(&cluster.ends(0, 1), &[told]);
+        cluster.ends(0, 1, &[told]);
     }
     cluster.put(1, "c").await;
     assert!(cluster.has(1, "a").await);
@@ -232,10 +218,7 @@ async fn a_new_member_joins_after_the_first_one_has_changed_its_peer_url() {
     cluster.kill(0);
     cluster.layout.ports[0].1 = cluster.layout.ports[2].1;
     cluster.start_in(0, &[0], "new", &[]);
-    let url = cluster.peer_url(1);
-    cluster.change(0, &["member", "add", "m2", "--peer-urls", &url], "Peer URLs already exists");
-    cluster.start_in(1, &[0, 1], "existing", &[]);
-    cluster.put(1, "after").await;
+    cluster.grow(1, &[0, 1]).await;
     assert!(cluster.has(1, "before").await);
 }
 
@@ -257,9 +240,9 @@ async fn force_new_cluster_lets_one_of_three_members_go_on_alone() {
     cluster.start_in(2, &[0, 1, 2], "new", &[]);
     cluster.put(2, "again").await;
     cluster.start_in(0, &[0, 1, 2], "new", &[]);
-    has_all(&cluster.ends(0, 0), &["permanently removed"]);
-    let (said, well) = cluster.ctl(2, &["member", "list", "-w", "json"]);
-    assert!(well && said.contains(r#""members":[{"ID":"#), "{said}");
+    cluster.ends(0, 0, &["permanently removed"]);
+    let list = succeeds(cluster.ctl(2, &["member", "list", "-w", "json"]));
+    has_all(&list, &[r#""members":[{"ID":"#]);
 }
 
 /// Members with equal data run all hash checks. The hash of a compacted revision is still answered,
@@ -294,8 +277,7 @@ async fn members_with_equal_data_pass_their_hash_checks() {
     let channels = [cluster.channel(0).await, cluster.channel(1).await, cluster.channel(2).await];
     tokio::join!(tokio::time::sleep(Duration::from_secs(4)), metrics::load(&channels, &ports));
     metrics::check(&ports);
-    let (said, well) = cluster.ctl(0, &["alarm", "list"]);
-    assert!(well && said.trim().is_empty(), "{said}");
+    assert_eq!(succeeds(cluster.ctl(0, &["alarm", "list"])).trim(), "");
     for at in 0..3 {
         let said = cluster.layout.last_lines(at, 1000);
         assert!(!said.contains("corrupt:"), "{said}");
@@ -357,7 +339,7 @@ impl Cluster {
     /// because hashing a compaction takes a while.
     async fn hash_kv(&self, at: usize, revision: i64, compacted: i64) -> u32 {
         let ask = async || {
-            let mut maintenance = MaintenanceClient::new(self.channel(at).await);
+            let mut maintenance = self.maintenance(at).await;
             maintenance.hash_kv(pb::HashKvRequest { revision }).await.map(|it| it.into_inner())
         };
         let fits = |it: &pb::HashKvResponse| {

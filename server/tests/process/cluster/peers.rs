@@ -14,8 +14,7 @@ use holdfast_jepsen::harness::Authority;
 use holdfast_net::peer::{Link, LinkEvent, LinkOptions, LocalPeer, Role};
 use serde_json::Value;
 
-use crate::proto::etcdserverpb::CompactionRequest;
-use crate::rig::{Cluster, has_all, put};
+use crate::rig::{Cluster, READY, compact_to, has_all, parsed, put};
 
 const PATIENCE: Duration = Duration::from_secs(40);
 
@@ -23,8 +22,7 @@ const ESTABLISHED: &str = "established TCP streaming connection with remote peer
 
 async fn line(cluster: &Cluster, at: usize, text: &str) -> Value {
     let log = cluster.says(at, text).await;
-    serde_json::from_str(log.lines().find(|line| line.contains(text)).expect("it was found"))
-        .expect("a line is JSON")
+    parsed(log.lines().find(|line| line.contains(text)).expect("it was found"))
 }
 
 /// Exchanges bytes until an event arrives that `pick` takes.
@@ -93,7 +91,7 @@ async fn the_log_has_the_lines_that_scripts_for_etcd_read() {
     assert_eq!(line(&cluster, 0, ESTABLISHED).await["remote-peer-id"], other);
     let mut kv = cluster.kv(0).await;
     kv.put(put("a", "1")).await.expect("it is written");
-    kv.compact(CompactionRequest { revision: 2, physical: true }).await.expect("it compacts");
+    compact_to(&mut kv, 2).await;
     let compacted = line(&cluster, 0, "finished scheduled compaction").await;
     assert!(compacted["took"].as_str().is_some_and(|took| took.ends_with('s')), "{compacted}");
     assert!(compacted["current-db-size-in-use-bytes"].as_u64() > Some(0), "{compacted}");
@@ -105,10 +103,8 @@ async fn the_log_has_the_lines_that_scripts_for_etcd_read() {
     cluster.says(0, &format!("lost leader {} at term", leader.as_str().expect("an id"))).await;
     cluster.start(1);
     assert_eq!(line(&cluster, 1, "restarting local member").await["local-member-id"], other);
-    has_all(
-        &[0, 1].map(|at| cluster.layout.log_text(at)).concat(),
-        &["is starting a new election"],
-    );
+    let logs = [0, 1].map(|at| cluster.layout.log_text(at)).concat();
+    has_all(&logs, &["is starting a new election"]);
 }
 
 /// A start script waits for one of these log lines, and takes [`ESTABLISHED`] to prove membership.
@@ -123,7 +119,7 @@ async fn a_member_that_its_peer_refuses_logs_the_reason_and_no_connection() {
     assert!(!cluster.layout.log_text(1).contains(ESTABLISHED));
     cluster.kill(1);
     cluster.start_with(1, &["--listen-peer-urls", &cluster.peer_url(0)]);
-    has_all(&cluster.ends(1, 1), &[r#"{"level":"fatal","#]);
+    cluster.ends(1, 1, &[r#"{"level":"fatal","#]);
 }
 
 #[tokio::test]
@@ -166,7 +162,7 @@ async fn a_member_dials_from_its_advertised_address_if_its_certificate_needs_tha
         cluster.start_as(at, command.arg("--peer-key-file").arg(&issued.key));
     }
     for at in [0, 1] {
-        let log = cluster.says(at, "ready to serve client requests").await;
+        let log = cluster.says(at, READY).await;
         has_all(&log, &["x509: certificate is valid for 127.0.0.2, not 127.0.0.1"]);
     }
 }

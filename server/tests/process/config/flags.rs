@@ -12,11 +12,11 @@ use pb::LeaseClient;
 use pb::request_op::Request;
 use tonic::Code;
 
-use crate::api::streams::{Watching, watch};
+use crate::api::streams::{Watching, leases, watch};
 use crate::proto::etcdserverpb as pb;
 use crate::rig::{
-    Cluster, Server, binary, free_port, get, has_all, holdfast, http_get, put, read, refused,
-    scratch, txn, within,
+    Cluster, READY, Server, binary, free_port, get, has_all, holdfast, http_get, listing, lossy,
+    parsed, put, put_all, read, refused, scratch, txn, within,
 };
 
 /// Elections and leases at five times their default pace.
@@ -59,7 +59,6 @@ async fn variables_set_flags_and_unknown_ones_cause_a_warning() {
     let data = server.layout.dir.join("elsewhere");
     let peer = server.peer_url(0);
     let client = server.layout.client_url(0);
-    let mut command = Command::new(binary());
     let variables = [
         ("ETCD_NAME", "m9"),
         ("ETCD_DATA_DIR", data.to_str().expect("is text")),
@@ -73,9 +72,8 @@ async fn variables_set_flags_and_unknown_ones_cause_a_warning() {
         ("ETCD_NO_SUCH_FLAG", "1"),
         ("ETCD_INITIAL_CLUSTER", ""),
     ];
-    command.envs(variables);
-    server.start_as(0, &mut command);
-    let said = server.says("ready to serve client requests").await;
+    server.start_as(0, holdfast(&[]).envs(variables));
+    let said = server.says(READY).await;
     bounds(&server, 1000, 3).await;
     assert!(data.join("member").exists());
     has_all(&said, &[r#""name":"m9""#, "unrecognized environment variable ETCD_NO_SUCH_FLAG"]);
@@ -84,14 +82,10 @@ async fn variables_set_flags_and_unknown_ones_cause_a_warning() {
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn flags_without_effect_are_accepted_with_one_warning_each() {
-    let accepted = [("--pre-vote=false", "--pre-vote is accepted")];
-    let server = Server::start("accepted", &accepted.map(|(flag, _)| flag)).await;
-    let said = server.said();
-    for (_, warning) in accepted {
-        let lines: Vec<&str> = said.lines().filter(|line| line.contains(warning)).collect();
-        assert_eq!(lines.len(), 1, "{warning}: {said}");
-        has_all(lines[0], &[r#""level":"warn""#, "accepted and has no effect"]);
-    }
+    let said = Server::start("accepted", &["--pre-vote=false"]).await.said();
+    let lines = Vec::from_iter(said.lines().filter(|line| line.contains("--pre-vote is accepted")));
+    assert_eq!(lines.len(), 1, "{said}");
+    has_all(lines[0], &[r#""level":"warn""#, "accepted and has no effect"]);
 }
 
 #[tokio::test]
@@ -103,11 +97,10 @@ async fn a_start_with_a_threshold_skips_the_defragmentation() {
 
 fn run(args: &[&str], variables: &[(&str, &str)]) -> Output {
     let scratch = scratch("refused-flags");
-    let mut command = Command::new(binary());
-    command.args(args).envs(variables.iter().copied()).current_dir(scratch.path());
+    let mut command = holdfast(args);
+    command.envs(variables.iter().copied()).current_dir(scratch.path());
     let output = command.output().expect("the binary runs");
-    let left = fs::read_dir(scratch.path()).expect("is read").count();
-    assert_eq!(left, 0, "nothing is made before the flags are understood");
+    assert!(listing(scratch.path()).is_empty(), "nothing is made before the flags are understood");
     output
 }
 
@@ -138,8 +131,7 @@ const REFUSALS: &[Refusal] = &[
 /// Checks the only log line of a process that does not start. Returns the reason in it.
 fn last_words(output: &Output) -> String {
     let said = String::from_utf8_lossy(&output.stderr);
-    let line: serde_json::Value =
-        serde_json::from_str(&said).unwrap_or_else(|e| panic!("{e}: {said}"));
+    let line = parsed(&said);
     for key in ["level", "ts", "caller", "msg"] {
         assert!(line[key].as_str().is_some_and(|value| !value.is_empty()), "{key}: {said}");
     }
@@ -170,7 +162,7 @@ fn a_check_of_certificates_that_cannot_be_enforced_ends_the_start_before_any_fil
     let mut cluster = Cluster::prepare("flags-unenforced", 1);
     let urls = format!("--listen-client-urls=https://{}", cluster.layout.client_address(0));
     cluster.start_with(0, &[&urls, "--auto-tls", "--client-cert-auth"]);
-    has_all(&cluster.ends(0, 1), &["--auto-tls admits every client"]);
+    cluster.ends(0, 1, &["--auto-tls admits every client"]);
     assert!(!cluster.layout.data_dir(0).exists());
 }
 
@@ -193,8 +185,7 @@ fn called(name: &str, args: &[&str]) -> (Option<i32>, String) {
     drop(child.kill());
     let output = child.wait_with_output().expect("it has ended");
     assert_eq!(fs::read_dir(scratch.path()).expect("is read").count(), 0, "{name} {args:?}");
-    let said = [output.stdout, output.stderr].concat();
-    (output.status.code(), String::from_utf8_lossy(&said).into_owned())
+    (output.status.code(), lossy(&[output.stdout, output.stderr].concat()))
 }
 
 #[test]
@@ -226,8 +217,7 @@ async fn the_cluster_token_determines_the_cluster_id_and_the_member_id() {
         server.restart().await;
         let header = server.read(get("a")).await.header.expect("answers have one");
         seen.push((header.cluster_id, header.member_id));
-        server.kill();
-        fs::remove_dir_all(server.layout.data_dir(0)).expect("is removed");
+        server.lose_data(0);
     }
     assert_eq!(seen[0], seen[2]);
     assert!(seen[0].0 != seen[1].0 && seen[0].1 != seen[1].1, "{seen:?}");
@@ -239,10 +229,7 @@ async fn checkpoints_come_after_the_configured_number_of_entries() {
     let server = Server::start("snapshot-count", &["--snapshot-count=10"]).await;
     let usual = Server::start("snapshot-usual", &[]).await;
     for server in [&server, &usual] {
-        let mut kv = server.kv().await;
-        for at in 0..40 {
-            kv.put(put("a", &at.to_string())).await.expect("is put");
-        }
+        server.put_all((0..40).map(|at| put("a", &at.to_string()))).await;
     }
     server.says("saved snapshot").await;
     assert!(!usual.said().contains("saved snapshot"), "{}", usual.said());
@@ -272,7 +259,7 @@ async fn metrics_and_health_are_served_at_more_addresses() {
     let metrics = http_get(spare, "/metrics");
     has_all(&metrics, &["HTTP/1.1 200 OK", "\netcd_server_has_leader 1\n"]);
     has_all(&http_get(spare, "/health"), &["HTTP/1.1 200 OK", r#""health":"true""#]);
-    has_all(&http_get(server.layout.ports[0].0, "/metrics"), &["\netcd_server_has_leader 1\n"]);
+    has_all(&server.page("/metrics"), &["\netcd_server_has_leader 1\n"]);
 }
 
 /// Lets a lease expire, and returns the log written at `level`. Only `debug` logs the expiry.
@@ -286,10 +273,7 @@ async fn logged(level: &str) -> String {
     server.restart().await;
     let mut lease = LeaseClient::new(server.channel().await);
     lease.lease_grant(pb::LeaseGrantRequest { id: 7, ttl: 1 }).await.expect("is granted");
-    let has_ended = async || {
-        let answer = lease.lease_leases(pb::LeaseLeasesRequest {}).await.expect("is told");
-        answer.into_inner().leases.is_empty()
-    };
+    let has_ended = async || leases(&mut lease).await.is_empty();
     within(Duration::from_secs(20), "the lease ends", has_ended).await;
     server.stop().await;
     assert_eq!(server.said(), "", "nothing goes to the default output");
@@ -362,9 +346,7 @@ async fn caught_up(name: &str, catchup: &str) -> String {
     let given = [&FAST[..], &["--snapshot-count=20", catchup]].concat();
     let mut three = Cluster::with_flags(name, 3, &given);
     three.start_missing();
-    for at in 0..3 {
-        three.says(at, "ready to serve").await;
-    }
+    three.all_serve().await;
     three.kill(2);
     let mut kv = three.kv(0).await;
     let start = Instant::now();
@@ -387,20 +369,15 @@ async fn caught_up(name: &str, catchup: &str) -> String {
 async fn old_revisions_are_compacted_after_the_retention() {
     let server = Server::start("auto-compaction", &["--auto-compaction-retention=500ms"]).await;
     let mut kv = server.kv().await;
-    for value in ["1", "2", "3"] {
-        kv.put(put("a", value)).await.expect("is put");
-    }
-    let start = Instant::now();
-    let status = loop {
-        match kv.range(pb::RangeRequest { revision: 2, ..get("a") }).await {
-            Ok(_) => assert!(start.elapsed() < Duration::from_secs(20), "nothing is compacted"),
-            Err(status) => break status,
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
+    put_all(&mut kv, ["1", "2", "3"].map(|value| put("a", value))).await;
+    let old = pb::RangeRequest { revision: 2, ..get("a") };
+    let compacted = "etcdserver: mvcc: required revision has been compacted";
+    let is_refused = async || {
+        let answer = kv.range(old.clone()).await;
+        answer.inspect_err(|status| assert_eq!(status.message(), compacted)).is_err()
     };
-    assert_eq!(status.message(), "etcdserver: mvcc: required revision has been compacted");
-    let newest = kv.range(get("a")).await.expect("is read").into_inner();
-    assert_eq!(&newest.kvs[0].value[..], b"3");
+    within(Duration::from_secs(20), "it is compacted", is_refused).await;
+    assert_eq!(read(&kv, get("a")).await.kvs[0].value, "3");
 }
 
 #[tokio::test]

@@ -5,7 +5,6 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use holdfast_storage::disk::rename_file;
 use holdfast_storage::test_aids::skipped;
@@ -15,7 +14,7 @@ use tokio::net::UnixStream;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::proto::etcdserverpb as pb;
-use crate::rig::{Cluster, Server, binary, get, has_all, put, until};
+use crate::rig::{Cluster, READY, Server, get, has_all, holdfast, listing, put, read, text, until};
 
 /// The configuration file is the only file in the data directory, as with RKE2.
 #[tokio::test]
@@ -34,19 +33,15 @@ async fn a_file_in_the_data_directory_starts_a_member() {
     );
     fs::write(&file, yaml).expect("is written");
     for value in ["first", "second"] {
-        let mut command = Command::new(binary());
-        command.arg("--config-file").arg(&file).env("ETCD_NAME", "another");
-        server.start_as(0, &mut command);
+        server.start_as(0, holdfast(&["--config-file"]).arg(&file).env("ETCD_NAME", "another"));
         server.answers().await;
         server.kv().await.put(put("a", value)).await.expect("is put");
         server.stop().await;
     }
     let told =
         "these keys have no effect, as in etcd 3.7: experimental-enable-lease-checkpoint (line 9)";
-    has_all(
-        &server.said(),
-        &["loaded server configuration, other configuration", told, r#""name":"m1""#],
-    );
+    let loaded = "loaded server configuration, other configuration";
+    has_all(&server.said(), &[loaded, told, r#""name":"m1""#]);
 }
 
 #[tokio::test]
@@ -58,17 +53,12 @@ async fn wal_dir_puts_the_log_in_a_directory_of_its_own() {
     server.layout.flags.push(flag.clone());
     server.restart().await;
     server.kv().await.put(put("a", "1")).await.expect("is put");
-    let segments = fs::read_dir(&log).expect("is made").filter_map(Result::ok);
-    let segments = segments.filter(|file| file.path().extension().is_some_and(|end| end == "seg"));
-    assert!(segments.count() > 0, "the log is there");
+    assert!(listing(&log).iter().any(|file| text(file).ends_with(".seg")), "the log is there");
     server.kill_and_restart().await;
     assert_eq!(server.read(get("a")).await.count, 1);
     server.stop().await;
     server.layout.flags.clear();
-    has_all(
-        &server.refuses(),
-        &["the log of this data directory is in", &format!("start with {flag}")],
-    );
+    server.refuses(&["the log of this data directory is in", &format!("start with {flag}")]);
 }
 
 #[test]
@@ -79,7 +69,7 @@ fn a_log_directory_that_cannot_be_used_is_not_blamed_on_the_data_directory() {
     fs::write(folder.join("file"), "").expect("is written");
     for path in [folder.join("file"), folder.join("file/below"), folder] {
         server.layout.flags = vec![format!("--wal-dir={}", path.display())];
-        let said = server.refuses();
+        let said = server.refuses(&[]);
         let refusal = said.lines().last().unwrap_or_default();
         assert!(refusal.contains("--wal-dir") && !refusal.contains("--data-dir"), "{said}");
     }
@@ -125,8 +115,7 @@ async fn clients_may_connect_through_a_unix_socket() {
     for at in 0..3 {
         let mut kv = KvClient::new(by_socket(&server.layout.dir.join("client.sock")).await);
         kv.put(put("a", "1")).await.expect("is put");
-        let answer = kv.range(get("a")).await.expect("is read").into_inner();
-        assert_eq!(answer.kvs[0].version, at + 1);
+        assert_eq!(read(&kv, get("a")).await.kvs[0].version, at + 1);
     }
     server.stop().await;
     assert!(!server.layout.dir.join("client.sock").exists(), "it goes with the member");
@@ -150,13 +139,12 @@ async fn members_may_connect_to_each_other_through_unix_sockets() {
         cluster.start_as(at, &mut command);
     };
     start(&mut cluster, 0, "new");
-    cluster.says(0, "ready to serve client requests").await;
+    cluster.says(0, READY).await;
     let add = pb::MemberAddRequest { peer_ur_ls: vec![url(1)], is_learner: false };
     pb::ClusterClient::new(cluster.channel(0).await).member_add(add).await.expect("is added");
     start(&mut cluster, 1, "existing");
-    cluster.says(1, "ready to serve client requests").await;
-    let channel = cluster.channel(1).await;
-    KvClient::new(channel).put(put("a", "1")).await.expect("both have it");
+    cluster.says(1, READY).await;
+    cluster.kv(1).await.put(put("a", "1")).await.expect("both have it");
 }
 
 #[tokio::test]
@@ -180,7 +168,7 @@ async fn a_log_in_console_format_goes_to_a_file_that_rotates() {
 async fn memory_can_be_locked() {
     let mut server = Server::prepare("mlock", &["--memory-mlock"]);
     server.launch();
-    let is_ready = |server: &Server| server.said().contains("ready to serve client requests");
+    let is_ready = |server: &Server| server.said().contains(READY);
     until("it serves or ends", async || is_ready(&server) || server.exit_status(0).is_some()).await;
     let said = server.said();
     if said.contains("let this process lock memory") {

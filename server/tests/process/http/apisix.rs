@@ -33,19 +33,11 @@ impl Worker {
         Worker { port, stream, token: None }
     }
 
-    fn head(&self, path: &str) -> String {
-        let port = self.port;
-        let token = self.token.iter().map(|token| format!("Authorization: {token}\r\n"));
-        let agent = "lua-resty-http/0.17.2 (Lua) ngx_lua/10026";
-        format!(
-            "POST {path} HTTP/1.1\r\nHost: 127.0.0.1:{port}\r\nUser-Agent: {agent}\r\n{}",
-            token.collect::<String>()
-        )
-    }
-
     /// Sends a request on the connection, and reads the head of the response.
     fn request(&mut self, path: &str, body: &Value) -> Response {
-        let mut request = self.head(path);
+        let mut request = format!("POST {path} HTTP/1.1\r\nHost: 127.0.0.1:{}\r\n", self.port);
+        request += "User-Agent: lua-resty-http/0.17.2 (Lua) ngx_lua/10026\r\n";
+        request.extend(self.token.iter().map(|token| format!("Authorization: {token}\r\n")));
         if !body.is_null() {
             let body = body.to_string().replace('/', "\\/");
             request += &format!("Content-Length: {}\r\n\r\n{body}", body.len());
@@ -56,12 +48,15 @@ impl Worker {
         read(self.stream.try_clone().expect("a second handle"))
     }
 
+    #[track_caller]
     fn ask(&mut self, path: &str, body: &Value) -> Value {
-        let response = self.request(path, body);
-        let status = response.status;
-        let answer = response.json();
-        assert_eq!(status, 200, "{path} {body}: {answer}");
-        answer
+        self.request(path, body).success()
+    }
+
+    /// Logs in with the password `pw`.
+    fn log_in(&mut self, name: &str) {
+        let login = self.ask("/v3/auth/authenticate", &json!({"name": name, "password": "pw"}));
+        self.token = Some(login["token"].as_str().expect("a token is text").to_owned());
     }
 
     /// Watches the folder on a connection of its own.
@@ -69,8 +64,9 @@ impl Worker {
         let mut worker = Worker { token: self.token.clone(), ..Worker::connect(self.port) };
         let [key, range_end] = FOLDER;
         let create = json!({"key": key, "range_end": range_end, "start_revision": from});
-        let watch = worker.request("/v3/watch", &json!({"create_request": create}));
+        let mut watch = worker.request("/v3/watch", &json!({"create_request": create}));
         assert_eq!((watch.status, watch.field("transfer-encoding")), (200, Some("chunked")));
+        assert_eq!(watch.line().expect("it is created")["result"]["created"], true);
         watch
     }
 }
@@ -83,7 +79,7 @@ fn revision(answer: &Value) -> u64 {
 #[tokio::test]
 async fn apisix_reads_its_routes_and_follows_them() {
     let server = Server::start("apisix", &[]).await;
-    let port = server.layout.ports[0].0;
+    let port = server.port();
     add_user(port, "root", "root");
     add_user(port, "apisix", "apisix");
     let [key, range_end] = FOLDER;
@@ -94,9 +90,7 @@ async fn apisix_reads_its_routes_and_follows_them() {
     let version = http_get(port, "/version");
     assert!(version.contains(r#""etcdserver":"3."#), "it asks for 3.4 at least: {version}");
     let mut worker = Worker::connect(port);
-    let login = json!({"name": "apisix", "password": "pw"});
-    let token = worker.ask("/v3/auth/authenticate", &login)["token"].clone();
-    worker.token = Some(token.as_str().expect("a token is text").to_owned());
+    worker.log_in("apisix");
 
     let routes = json!({"key": key, "range_end": range_end});
     assert_eq!(worker.ask("/v3/kv/range", &routes).get("kvs"), None);
@@ -109,7 +103,6 @@ async fn apisix_reads_its_routes_and_follows_them() {
     assert_eq!((&read["kvs"][0]["value"], &read["count"]), (&json!(VALUE), &json!("1")));
 
     let mut watch = worker.watch(revision(&read) + 1);
-    assert_eq!(watch.line().expect("a chunk")["result"]["created"], true);
     let put = json!({"key": ROUTES[1], "value": VALUE, "prev_kv": true});
     assert_eq!(worker.ask("/v3/kv/put", &put).get("prev_kv"), None);
     assert_eq!(worker.ask("/v3/kv/deleterange", &json!({"key": ROUTES[0]}))["deleted"], "1");
@@ -124,14 +117,11 @@ async fn apisix_reads_its_routes_and_follows_them() {
     let last = revision(&deleted);
     let compacted = worker.ask("/v3/kv/put", &put);
     let mut watch = worker.watch(last + 1);
-    assert_eq!(watch.line().expect("a chunk")["result"]["created"], true);
     let missed = watch.line().expect("a chunk")["result"]["events"].clone();
     assert_eq!(missed.as_array().map(Vec::len), Some(1), "{missed}");
-    let root = json!({"name": "root", "password": "pw"});
-    worker.token = worker.ask("/v3/auth/authenticate", &root)["token"].as_str().map(str::to_owned);
+    worker.log_in("root");
     worker.ask("/v3/kv/compaction", &json!({"revision": revision(&compacted)}));
     let mut watch = worker.watch(last);
-    assert_eq!(watch.line().expect("a chunk")["result"]["created"], true);
     let end = watch.line().expect("a chunk")["result"].clone();
     assert_eq!(end["compact_revision"], json!(revision(&compacted).to_string()), "{end}");
     assert_eq!(end["canceled"], true);
@@ -141,7 +131,7 @@ async fn apisix_reads_its_routes_and_follows_them() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn apisix_registers_itself_with_a_lease() {
     let server = Server::start("apisix-lease", &[]).await;
-    let mut worker = Worker::connect(server.layout.ports[0].0);
+    let mut worker = Worker::connect(server.port());
     let lease = worker.ask("/v3/lease/grant", &json!({"TTL": 60, "ID": 0}))["ID"].clone();
     worker.ask("/v3/kv/put", &json!({"key": ROUTES[0], "value": VALUE, "lease": lease}));
     let mut renewed = worker.request("/v3/lease/keepalive", &json!({"ID": lease}));

@@ -3,12 +3,12 @@
 use serde_json::{Value, json};
 
 use super::web::{self, Response};
-use crate::rig::{Server, ctl, ctl_lines, has_all, put};
+use crate::rig::{Server, ctl, ctl_lines, has_all, put, put_all};
 
 const OWN: &str = "host: localhost\r\nx-holdfast-console: 1\r\n";
 
 fn request(server: &Server, line: &str, fields: &str, body: &str) -> Response {
-    web::request(server.layout.ports[0].0, line, fields, body)
+    web::request(server.port(), line, fields, body)
 }
 
 fn ask(server: &Server, token: &str, name: &str, body: &str) -> Response {
@@ -32,16 +32,13 @@ async fn the_console_is_on_for_loopback_and_behind_its_flag_elsewhere() {
         ("0.0.0.0", Some("true"), 200),
     ] {
         let mut server = Server::prepare("console-flag", &[]);
-        let port = server.layout.ports[0].0;
+        let port = server.port();
         server.layout.flags.push(format!("--listen-client-urls=http://{host}:{port}"));
         server.layout.flags.extend(flag.map(|value| format!("--enable-console={value}")));
         server.restart().await;
         let page = request(&server, "GET /ui/", OWN, "");
-        assert_eq!(
-            [page.status, ask(&server, "", "load", "").status],
-            [status; 2],
-            "{host} {flag:?}"
-        );
+        let load = ask(&server, "", "load", "");
+        assert_eq!([page.status, load.status], [status; 2], "{host} {flag:?}");
         match status {
             200 => drop(server.says(&format!("http://127.0.0.1:{port}/ui/")).await),
             _ => has_all(&page.text(), &["--enable-console"]),
@@ -63,11 +60,8 @@ async fn the_console_refuses_other_origins_and_invalid_requests() {
         ("POST /ui/api/put", OWN, 404),
     ] {
         let answer = request(&server, line, fields, "");
-        assert_eq!(
-            (answer.status, answer.field("access-control-allow-origin")),
-            (status, None),
-            "{line}"
-        );
+        assert_eq!(answer.status, status, "{line}");
+        assert_eq!(answer.field("access-control-allow-origin"), None, "{line}");
         has_all(&answer.head, &["default-src 'none'", "frame-ancestors 'none'", "no-store"]);
     }
     assert_eq!(request(&server, "GET /", OWN, "").status, 404);
@@ -122,10 +116,8 @@ async fn a_user_sees_only_what_the_user_may_read() {
     }
     assert_eq!(ask(&server, "", "folder", "").status, 401);
     let page = ask(&server, bob, "folder", "").json();
-    assert_eq!(
-        [column(&page, "name"), column(&page, "bytes")],
-        [json!(["/app/", "/db"]), json!([11, 8])]
-    );
+    assert_eq!(column(&page, "name"), json!(["/app/", "/db"]));
+    assert_eq!(column(&page, "bytes"), json!([11, 8]));
     assert_eq!(ask(&server, bob, "treemap", "").json()["keys"], 2);
     assert_eq!(ask(&server, bob, "folder", "prefix=/app/b/").json()["rows"], json!([]));
 
@@ -134,10 +126,8 @@ async fn a_user_sees_only_what_the_user_may_read() {
     ctl_lines(&server, &["--user=root:r put /app/b/2 hidden", "--user=root:r put /app/a/2 two"]);
     assert_eq!(watch.line().expect("it goes on")["events"][0]["key"], "/app/a/2");
     ctl_lines(&server, &["--user=root:r user revoke-role bob app", "--user=root:r put /app/a/3 x"]);
-    assert_eq!(
-        watch.line().expect("it says why it ends")["error"]["message"],
-        "your permissions have changed"
-    );
+    let last = watch.line().expect("it says why it ends");
+    assert_eq!(last["error"]["message"], "your permissions have changed");
     assert_eq!(watch.line(), None);
 
     let other = ask(&server, "", "login", "name=bob\npassword=b").json();
@@ -152,10 +142,7 @@ async fn a_user_sees_only_what_the_user_may_read() {
 async fn the_version_list_ends_at_a_compaction_and_too_many_events_end_a_watch() {
     let server = Server::start("console-versions", &[]).await;
     let mut kv = server.kv().await;
-    for version in 1..=14 {
-        kv.put(put("a", &version.to_string())).await.expect("it is put");
-        kv.put(put("b", "")).await.expect("it is put");
-    }
+    put_all(&mut kv, (1..=14).flat_map(|nth| [put("a", &nth.to_string()), put("b", "")])).await;
     ctl(&server, &["compaction", "7"]);
     let first = ask(&server, "", "versions", "key=a").json();
     assert_eq!(column(&first, "version"), Value::from_iter((5..=14).rev()));
@@ -164,16 +151,12 @@ async fn the_version_list_ends_at_a_compaction_and_too_many_events_end_a_watch()
     let oldest = format!("key=a\nrevision={}", last["rows"][1]["read_at"]);
     assert_eq!(ask(&server, "", "value", &oldest).json()["content"], "3");
 
-    for at in 0..300 {
-        kv.put(put(&format!("many/{at}"), "")).await.expect("it is put");
-    }
+    put_all(&mut kv, (0..300).map(|at| put(&format!("many/{at}"), ""))).await;
     let mut watch = ask(&server, "", "watch", "");
     ctl(&server, &["del", "many/", "--prefix"]);
     let last = std::iter::from_fn(|| watch.line()).last().expect("it has lines");
-    assert_eq!(
-        (last["events"].as_array().map(Vec::len), &last["is_overrun"]),
-        (Some(200), &json!(true))
-    );
+    assert_eq!(last["events"].as_array().map(Vec::len), Some(200));
+    assert_eq!(last["is_overrun"], true);
 }
 
 #[tokio::test]
@@ -182,9 +165,8 @@ async fn the_treemap_explains_each_stored_byte_and_samples_many_old_revisions() 
     let server = Server::start("console-treemap", &[]).await;
     let (mut kv, large) = (server.kv().await, "x".repeat(20_000));
     let treemap = || ask(&server, "", "treemap", "").json();
-    for key in ["/a/kept", "/b/gone", "/b/gone-too", "/a/replaced"] {
-        kv.put(put(key, &large)).await.expect("is put");
-    }
+    let keys = ["/a/kept", "/b/gone", "/b/gone-too", "/a/replaced"];
+    put_all(&mut kv, keys.map(|key| put(key, &large))).await;
     ctl_lines(&server, &["compaction 5", "del /b/ --prefix", "put /a/replaced 1", "put /b/gone 2"]);
     ctl_lines(&server, &["del /b/gone", "put /a/replaced 3"]);
     let all = treemap();
@@ -194,9 +176,8 @@ async fn the_treemap_explains_each_stored_byte_and_samples_many_old_revisions() 
     assert_eq!(all["is_estimated"], false);
 
     let huge = "x".repeat(1_000_000);
-    for nth in 0..100 {
-        kv.put(put(if nth % 4 == 0 { "/cool" } else { "/hot" }, &huge)).await.expect("is put");
-    }
+    let key = |nth| if nth % 4 == 0 { "/cool" } else { "/hot" };
+    put_all(&mut kv, (0..100).map(|nth| put(key(nth), &huge))).await;
     let hot = &treemap()["children"][0];
     assert_eq!([&hot["name"], &hot["is_estimated"]], [&json!("/hot"), &json!(true)]);
     assert!((55e6..95e6).contains(&hot["old_bytes"].as_f64().expect("a number")), "{hot}");

@@ -7,8 +7,8 @@ use serde_json::json;
 
 use super::origins::mutual_tls;
 use super::web::{Response, request, send};
-use crate::rig::{Cluster, Server, ctl, free_port, has_all, holdfast, run};
-use crate::security::users::populate;
+use crate::rig::{Cluster, Server, ctl, free_port, has_all, holdfast, run, succeeds};
+use crate::security::users::{as_root, populate};
 use crate::tools::proxies::Proxy;
 
 const OWN: &str = "host: localhost:1\r\norigin: http://localhost:1\r\nx-holdfast-console: 1\r\n";
@@ -105,7 +105,7 @@ async fn a_member_serves_ctl_console_without_a_flag_but_refuses_browsers_at_that
         let requests = format!(
             "POST /holdfast/console/session HTTP/1.1\r\n{fields}\r\nGET /version HTTP/1.1\r\nhost: db\r\n\r\n"
         );
-        let mut answer = send(server.layout.ports[0].0, requests.as_bytes());
+        let mut answer = send(server.port(), requests.as_bytes());
         assert_eq!((answer.status, answer.field("connection")), (403, Some("close")), "{fields}");
         answer.stream().read_to_end(&mut Vec::new()).expect("it is closed");
     }
@@ -116,24 +116,20 @@ async fn a_member_serves_ctl_console_without_a_flag_but_refuses_browsers_at_that
 async fn ctl_console_uses_the_certificate_of_its_command_line() {
     let mut server = Server::prepare("ctl-console-tls", &["--client-cert-auth", "--bcrypt-cost=4"]);
     let (flags, tls) = mutual_tls(&server);
-    let url = format!("https://127.0.0.1:{}", server.layout.ports[0].0);
+    let url = format!("https://127.0.0.1:{}", server.port());
     server.layout.flags.extend(flags.into_iter().chain([format!("--listen-client-urls={url}")]));
     server.launch();
     server.says("serving client traffic securely").await;
     let flags =
         ["--endpoints", &url, "--cacert", &tls.cacert, "--cert", &tls.cert, "--key", &tls.key];
-    has_all(
-        &run("ctl", &[&["console"], &flags[..4]].concat()).1,
-        &["Error: 127.0.0.1:", "ertificate"],
-    );
+    let (_, nameless) = run("ctl", &[&["console"], &flags[..4]].concat());
+    has_all(&nameless, &["Error: 127.0.0.1:", "ertificate"]);
     let plain = url.replace("https", "http");
     has_all(&run("ctl", &["console", "--endpoints", &plain]).1, &["an HTTPS server"]);
     let console = Console::start(&flags);
     assert_eq!(console.ask("cluster", "").status, 200);
     for line in ["user add root:r", "user add bob --no-password", "auth enable"] {
-        let (is_done, said) =
-            run("ctl", &[&flags[..], &line.split(' ').collect::<Vec<_>>()].concat());
-        assert!(is_done, "{said}");
+        succeeds(run("ctl", &[&flags[..], &Vec::from_iter(line.split(' '))].concat()));
     }
     assert_eq!(console.ask("session", "").json()["user"], "bob");
     assert_eq!(console.ask("cluster", "").status, 403);
@@ -161,9 +157,7 @@ async fn ctl_console_logs_in_again_and_lets_the_web_page_log_in() {
         assert_eq!(console.request("POST /TOKEN/api/session", &bob, "").json()["user"], "bob");
     }
     // Invalidate all tokens. Bob's page must not then fall back to the login of `ctl console`.
-    for line in ["user delete bob", "auth disable", "auth enable"] {
-        ctl(&server, &[&["--user=root:r"], &line.split(' ').collect::<Vec<_>>()[..]].concat());
-    }
+    as_root(&server, &["user delete bob", "auth disable", "auth enable"]);
     assert_eq!(root.request("POST /TOKEN/api/session", &bob, "").status, 401);
     assert_eq!(root.ask("session", "").json()["user"], "root");
     server.assert_running();

@@ -14,11 +14,9 @@ use crate::rig::{Server, free_port, get, http_get, put, until_page};
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Sends a request that must succeed. Returns the JSON of the answer.
+#[track_caller]
 pub(super) fn ask(port: u16, path: &str, body: &Value) -> Value {
-    let response = post(port, path, &body.to_string());
-    let (status, answer) = (response.status, response.json());
-    assert_eq!(status, 200, "{path} {body}: {answer}");
-    answer
+    post(port, path, &body.to_string()).success()
 }
 
 /// Adds a user with the password `pw`, and a new role for it.
@@ -26,6 +24,12 @@ pub(super) fn add_user(port: u16, user: &str, role: &str) {
     ask(port, "/v3/auth/user/add", &json!({"name": user, "password": "pw"}));
     ask(port, "/v3/auth/role/add", &json!({"name": role}));
     ask(port, "/v3/auth/user/grant", &json!({"user": user, "role": role}));
+}
+
+/// Logs in with the password `pw`, and returns the token.
+pub(super) fn log_in(port: u16, user: &str) -> String {
+    let login = ask(port, "/v3/auth/authenticate", &json!({"name": user, "password": "pw"}));
+    login["token"].as_str().expect("a token is text").to_owned()
 }
 
 fn refused(port: u16, path: &str, body: &str) -> (u16, Value) {
@@ -37,7 +41,7 @@ fn refused(port: u16, path: &str, body: &str) -> (u16, Value) {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn every_route_leads_to_a_call() {
     let server = Server::start("routes", &[]).await;
-    let port = server.layout.ports[0].0;
+    let port = server.port();
     // Calls on these paths wait for events.
     let waiting = ["/v3/watch", "/v3/election/observe"];
     let paths: Vec<String> = Route::paths().collect();
@@ -48,10 +52,8 @@ async fn every_route_leads_to_a_call() {
         let response = post(port, path, body);
         assert!([200, 400, 404, 500].contains(&response.status), "{path}: {}", response.head);
         assert_eq!(response.field("content-type"), Some("application/json"), "{path}");
-        let is_stream = response.field("transfer-encoding") == Some("chunked");
-        if !is_stream {
-            let answer = response.json();
-            assert_ne!(answer["message"], "Not Found", "{path}");
+        if response.field("transfer-encoding") != Some("chunked") {
+            assert_ne!(response.json()["message"], "Not Found", "{path}");
         }
         let get = send(port, format!("GET {path} HTTP/1.1\r\nhost: x\r\n\r\n").as_bytes());
         assert_eq!(get.status, 501, "{path}");
@@ -70,7 +72,7 @@ async fn every_route_leads_to_a_call() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn answers_and_errors_have_etcds_form() {
     let server = Server::start("json", &[]).await;
-    let port = server.layout.ports[0].0;
+    let port = server.port();
     let response = post(port, "/v3beta/kv/put", r#"{"key":"Zm9v","value":"YmFy"} and more"#);
     assert_eq!(response.status, 200);
     assert_eq!(response.field("grpc-metadata-content-type"), Some("application/grpc"));
@@ -116,7 +118,7 @@ async fn answers_and_errors_have_etcds_form() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_new_cluster_has_its_version_when_it_serves() {
     let mut server = Server::prepare("version", &[]);
-    let port = server.layout.ports[0].0;
+    let port = server.port();
     server.launch();
     let start = Instant::now();
     while TcpStream::connect(("127.0.0.1", port)).is_err() {
@@ -124,10 +126,8 @@ async fn a_new_cluster_has_its_version_when_it_serves() {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     let answer = http_get(port, "/version");
-    assert!(
-        answer.ends_with(r#"{"etcdserver":"3.7.1","etcdcluster":"3.7.0","storage":"3.7.0"}"#),
-        "{answer}"
-    );
+    let versions = r#"{"etcdserver":"3.7.1","etcdcluster":"3.7.0","storage":"3.7.0"}"#;
+    assert!(answer.ends_with(versions), "{answer}");
 }
 
 /// A key with a lease that is renewed as Patroni does it.
@@ -135,7 +135,7 @@ async fn a_new_cluster_has_its_version_when_it_serves() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn leases_are_granted_and_renewed() {
     let server = Server::start("patroni", &[]).await;
-    let port = server.layout.ports[0].0;
+    let port = server.port();
     let lease = ask(port, "/v3/lease/grant", &json!({"TTL": 30}))["ID"].clone();
     assert!(lease.is_string());
     let key = json!({"key": "L3NlcnZpY2UvbGVhZGVy", "value": "bm9kZTE=", "lease": lease});
@@ -169,9 +169,8 @@ fn watch(port: u16, key: &str) -> web::Response {
 #[tokio::test]
 async fn an_open_watch_holds_no_memory_for_its_request() {
     let server = Server::start("room", &["--answer-memory-bytes=4194304"]).await;
-    let port = server.layout.ports[0].0;
     let key = "QUFB".repeat(100_000);
-    let _watches = [(); 4].map(|()| watch(port, &key));
+    let _watches = [(); 4].map(|()| watch(server.port(), &key));
 }
 
 pub(super) async fn until_watches(port: u16, count: usize) {
@@ -183,7 +182,7 @@ pub(super) async fn until_watches(port: u16, count: usize) {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_watch_goes_on_until_its_client_disconnects() {
     let mut server = Server::start("watch", &[]).await;
-    let port = server.layout.ports[0].0;
+    let port = server.port();
     let mut kv = server.kv().await;
     let mut first = watch(port, "YQ==");
     let second = watch(port, "YQ==");
@@ -210,7 +209,7 @@ async fn a_watch_goes_on_until_its_client_disconnects() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn requests_may_follow_each_other_on_one_stream() {
     let server = Server::start("chunks", &[]).await;
-    let port = server.layout.ports[0].0;
+    let port = server.port();
     let head = "POST /v3/watch HTTP/1.1\r\nhost: x\r\ntransfer-encoding: chunked\r\n\r\n";
     let chunk = |text: &str| format!("{:x}\r\n{text}\r\n", text.len());
     let create = |id: u8| json!({"create_request": {"key": "YQ", "watch_id": id}}).to_string();
@@ -233,12 +232,8 @@ async fn requests_may_follow_each_other_on_one_stream() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_snapshot_comes_in_pieces() {
     let server = Server::start("pieces", &[]).await;
-    let port = server.layout.ports[0].0;
-    let mut snapshot = post(port, "/v3/maintenance/snapshot", "");
-    let mut last = Value::Null;
-    while let Some(line) = snapshot.line() {
-        last = line;
-    }
+    let mut snapshot = post(server.port(), "/v3/maintenance/snapshot", "");
+    let last = std::iter::from_fn(|| snapshot.line()).last().expect("it has lines");
     // The 32 bytes of a SHA-256 hash are 44 characters in base64.
     assert_eq!(last["result"]["blob"].as_str().map(str::len), Some(44), "{last}");
 }
@@ -247,16 +242,14 @@ async fn a_snapshot_comes_in_pieces() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn the_gateway_checks_permissions_as_grpc_does() {
     let server = Server::start("rights", &[]).await;
-    let port = server.layout.ports[0].0;
+    let port = server.port();
     let ask = |path: &str, body: Value| ask(port, path, &body);
     add_user(port, "root", "root");
     add_user(port, "ann", "reader");
     let permission = json!({"permType": "READ", "key": "YQ=="});
     ask("/v3/auth/role/grant", json!({"name": "reader", "perm": permission}));
     ask("/v3/auth/enable", json!({}));
-    let token =
-        ask("/v3/auth/authenticate", json!({"name": "ann", "password": "pw"}))["token"].clone();
-    let token = token.as_str().expect("a token is text").to_owned();
+    let token = log_in(port, "ann");
     let with = |token: &str, path: &str, key: &str| {
         let fields = format!("authorization: {token}\r\n");
         let response = post_with(port, path, &fields, &json!({"key": key}).to_string());
@@ -277,7 +270,7 @@ async fn the_gateway_checks_permissions_as_grpc_does() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn oversized_and_malformed_requests_are_refused_without_harm() {
     let server = Server::start("odd", &[]).await;
-    let port = server.layout.ports[0].0;
+    let port = server.port();
     let value =
         |bytes: usize| format!("{{\"key\":\"YQ\",\"value\":\"{}\"}}", "QUFB".repeat(bytes / 3));
     assert_eq!(post(port, "/v3/kv/put", &value(1_500_000)).status, 200);
@@ -295,9 +288,7 @@ async fn oversized_and_malformed_requests_are_refused_without_harm() {
     let mut half = TcpStream::connect(("127.0.0.1", port)).expect("it listens");
     half.write_all(b"POST /v3/kv/put HTTP/1.1\r\nhost: x\r\ncontent-length: 99\r\n\r\n{")
         .expect("it reads");
-    let mut kv = server.kv().await;
-    let answer = kv.range(get("a")).await.expect("others are served").into_inner();
-    assert_eq!(answer.kvs[0].value.len(), 1_500_000);
+    assert_eq!(server.read(get("a")).await.kvs[0].value.len(), 1_500_000, "others are served");
     assert_eq!(ask(port, "/v3/kv/range", &json!({"key": "YQ"}))["count"], "1");
     half.shutdown(Shutdown::Both).expect("it is open");
     assert!(!server.said().contains("panicked"), "{}", server.said());
@@ -311,7 +302,7 @@ async fn transactions_are_nested_as_deep_as_over_grpc() {
     let nested = |levels: usize| {
         let (open, close) = (r#"{"success":[{"request_txn":"#, "}]}");
         let body = format!("{}{{}}{}", open.repeat(levels), close.repeat(levels));
-        let response = post(server.layout.ports[0].0, "/v3/kv/txn", &body);
+        let response = post(server.port(), "/v3/kv/txn", &body);
         (response.status, response.text())
     };
     let (status, answer) = nested(63);
@@ -327,7 +318,7 @@ async fn transactions_are_nested_as_deep_as_over_grpc() {
 async fn hosts_and_origins_can_be_limited() {
     let flags = ["--host-whitelist=127.0.0.1,db", "--cors=http://page:80"];
     let server = Server::start("access", &flags).await;
-    let port = server.layout.ports[0].0;
+    let port = server.port();
     let get = |path: &str, host: &str, origin: &str| {
         let head = format!("GET {path} HTTP/1.1\r\nhost: {host}\r\norigin: {origin}\r\n\r\n");
         let response = send(port, head.as_bytes());
@@ -345,7 +336,7 @@ async fn hosts_and_origins_can_be_limited() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn http_may_have_ports_of_its_own_and_no_gateway() {
     let mut server = Server::prepare("split", &[]);
-    let (client, http) = (server.layout.ports[0].0, free_port());
+    let (client, http) = (server.port(), free_port());
     server.layout.flags = vec![format!("--listen-client-http-urls=http://127.0.0.1:{http}")];
     server.restart().await;
     server.says(&format!("127.0.0.1:{http}")).await;

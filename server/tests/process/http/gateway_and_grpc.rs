@@ -171,7 +171,7 @@ async fn json_and_grpc_get_the_same_answers() {
             .use_proto_field_name(dice.below(2) == 0)
             .use_enum_numbers(dice.below(2) == 0)
             .stringify_64_bit_integers(dice.below(2) == 0);
-        let pair = Pair { port: server.layout.ports[0].0, style };
+        let pair = Pair { port: server.port(), style };
         let is_good = match any(&mut dice) {
             Request::Range(of) => pair.compare("/v3/kv/range", &of, kv.range(of.clone()).await),
             Request::Put(of) => pair.compare("/v3/kv/put", &of, kv.put(of.clone()).await),

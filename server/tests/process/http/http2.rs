@@ -8,7 +8,7 @@ use ::http::{Method, Request, Response};
 use bytes::Bytes;
 use h2::client::{ResponseFuture, SendRequest};
 use h2::{Reason, RecvStream, SendStream};
-use holdfast_jepsen::harness::{Authority, Scheme};
+use holdfast_jepsen::harness::Scheme;
 use holdfast_net::grpc::http_requests::HTTP_REQUESTS_MAX;
 use holdfast_net::tls::TlsStream;
 use holdfast_tls::suites::Protocol;
@@ -20,21 +20,12 @@ use tokio::net::TcpStream;
 use crate::rig::{Cluster, Server, free_port, has_all, poll};
 use crate::tools::proxies::Proxy;
 
-/// Writes a certificate for the servers of a cluster. Returns their flags.
-fn certificates(cluster: &Cluster) -> [String; 2] {
-    let (authority, dir) = (Authority::new("ca"), &cluster.layout.dir);
-    authority.write(&dir.join("ca.crt"));
-    let own = authority.issue(dir, "server", &["127.0.0.1"]);
-    let (certificate, key) = (own.certificate.display(), own.key.display());
-    [format!("--cert-file={certificate}"), format!("--key-file={key}")]
-}
-
 /// A cluster with TLS for its clients, of which only the first member runs.
 fn started(name: &str, size: usize, flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::prepare(name, size);
     let url = Scheme::Https.url(cluster.layout.ports[0].0);
     let mut command = cluster.command(0);
-    command.args(certificates(&cluster)).args(flags);
+    command.args(cluster.certify("server").1).args(flags);
     command.args(["--listen-client-urls", &url, "--advertise-client-urls", &url]);
     cluster.start_as(0, &mut command);
     cluster
@@ -223,7 +214,7 @@ async fn separate_ports_for_grpc_http_and_metrics_serve_nothing_else() {
 async fn a_proxy_serves_grpc_and_http_on_one_connection() {
     let server = Server::start("h2-proxy", &[]).await;
     let mut proxy = Proxy::prepare("h2-proxy-front");
-    let [certificate, key] = certificates(&proxy.cluster);
+    let (_, [certificate, key]) = proxy.cluster.certify("server");
     proxy.start("grpc-proxy", &["--endpoints", &server.client_url(0), &certificate, &key], None);
     let client = Client::of(&proxy.cluster, proxy.cluster.layout.ports[0].0).await;
     assert_eq!(client.put().await, (200, "0".into()));

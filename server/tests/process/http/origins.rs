@@ -2,11 +2,10 @@
 
 use ::http::Request;
 use holdfast_client::secure::{ClientTls, Secure};
-use holdfast_jepsen::harness::Authority;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::web::{post_with, send};
-use crate::rig::{Cluster, Server, ctl, free_port};
+use crate::rig::{Cluster, Server, ctl, free_port, strs};
 use crate::tools::proxies::Proxy;
 
 type Fields<'a> = &'a [(&'a str, &'a str)];
@@ -31,21 +30,17 @@ const WEBSOCKET: Fields<'static> = &[
 
 /// Writes certificates. Returns the flags of a server that demands one, and a client that has one.
 pub(super) fn mutual_tls(cluster: &Cluster) -> (Vec<String>, ClientTls) {
-    let (authority, dir) = (Authority::new("ca"), &cluster.layout.dir);
-    authority.write(&dir.join("ca.crt"));
-    authority.issue(dir, "server", &["127.0.0.1"]);
-    authority.issue(dir, "bob", &[]);
-    let path = |name: &str| dir.join(name).display().to_string();
-    let flags = [("cert", "server.crt"), ("key", "server.key"), ("trusted-ca", "ca.crt")];
+    let (authority, [certificate, key]) = cluster.certify("server");
+    authority.issue(&cluster.layout.dir, "bob", &[]);
     let client = ClientTls {
-        cacert: path("ca.crt"),
-        cert: path("bob.crt"),
-        key: path("bob.key"),
+        cacert: cluster.path("ca.crt"),
+        cert: cluster.path("bob.crt"),
+        key: cluster.path("bob.key"),
         insecure_transport: false,
         skip_verify: false,
         report: |why| panic!("{why}"),
     };
-    (flags.map(|(flag, file)| format!("--{flag}-file={}", path(file))).to_vec(), client)
+    (vec![certificate, key, format!("--trusted-ca-file={}", client.cacert)], client)
 }
 
 async fn over_http1(secure: &Secure, url: &str, line: &str, fields: Fields<'_>) -> u16 {
@@ -95,15 +90,13 @@ async fn a_web_page_of_another_origin_cannot_use_a_client_certificate() {
     for (flag, has_own_port) in [("--client-cert-auth", false), ("--cors=*", true), (LIST, false)] {
         let mut server = Server::prepare("origins-tls", &[flag]);
         let (flags, client) = mutual_tls(&server);
-        let ports = [server.layout.ports[0].0, free_port(), free_port()];
+        let ports = [server.port(), free_port(), free_port()];
         let [grpc, http, metrics] = ports.map(|port| format!("https://127.0.0.1:{port}"));
-        server.layout.flags.extend(flags);
-        server.layout.flags.push(format!("--listen-client-urls={grpc}"));
-        server.layout.flags.push(format!("--listen-metrics-urls={metrics}"));
-        server
-            .layout
-            .flags
-            .extend(has_own_port.then(|| format!("--listen-client-http-urls={http}")));
+        let own = &mut server.layout.flags;
+        own.extend(flags);
+        own.push(format!("--listen-client-urls={grpc}"));
+        own.push(format!("--listen-metrics-urls={metrics}"));
+        own.extend(has_own_port.then(|| format!("--listen-client-http-urls={http}")));
         server.launch();
         server.says("serving client traffic securely").await;
         let (secure, url) = (Secure::new(client), if has_own_port { &http } else { &grpc });
@@ -127,7 +120,7 @@ async fn a_web_page_of_another_origin_cannot_use_a_client_certificate_at_a_proxy
     let mut proxy = Proxy::prepare("origins-proxy");
     let (mut flags, client) = mutual_tls(&proxy.cluster);
     flags.push(format!("--endpoints={}", server.layout.client_url(0)));
-    proxy.start("grpc-proxy", &flags.iter().map(String::as_str).collect::<Vec<_>>(), None);
+    proxy.start("grpc-proxy", &strs(&flags), None);
     proxy.cluster.says(0, "started gRPC proxy").await;
     let (secure, url) = (Secure::new(client), format!("https://{}", proxy.address()));
     check(&secure, &url, "GET /proxy/metrics", 200, false).await;
@@ -144,7 +137,7 @@ async fn only_cors_opens_the_gateway_to_other_origins() {
         let server = Server::start("origins-list", flags).await;
         let put = |path, fields: Fields<'_>| {
             let fields: String = fields.iter().map(|(n, v)| format!("{n}: {v}\r\n")).collect();
-            post_with(server.layout.ports[0].0, path, &fields, r#"{"key":"YQ=="}"#)
+            post_with(server.port(), path, &fields, r#"{"key":"YQ=="}"#)
         };
         for path in ["/v3/kv/put", "/v3beta/kv/put", "/%763/kv/put"] {
             assert_eq!(FOREIGN.map(|fields| put(path, fields).status), [status; 4], "{path}");
@@ -162,7 +155,7 @@ async fn a_browser_must_use_a_name_of_the_member_and_a_program_need_not() {
     let listen = format!("--listen-metrics-urls=http://127.0.0.1:{metrics}");
     let flags = [&*listen, "--advertise-client-urls=http://db:1"];
     let server = Server::start("origins-rebound", &flags).await;
-    for port in [server.layout.ports[0].0, metrics] {
+    for port in [server.port(), metrics] {
         for (fields, status) in [
             ("host: rebound\r\norigin: http://rebound", 421),
             ("host: rebound\r\naccept-language: en", 421),

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 
+use crate::rig::parsed;
+
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A response whose headers were read. The body is read later, for a stream line by line.
@@ -36,8 +38,15 @@ impl Response {
     }
 
     pub(crate) fn json(self) -> Value {
-        let text = self.text();
-        serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}"))
+        parsed(&self.text())
+    }
+
+    /// The JSON of a response that must have the status 200.
+    #[track_caller]
+    pub(crate) fn success(self) -> Value {
+        let (status, answer) = (self.status, self.json());
+        assert_eq!(status, 200, "{answer}");
+        answer
     }
 
     /// The first JSON value of a body without chunks, which may be a stream.

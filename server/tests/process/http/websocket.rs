@@ -12,8 +12,8 @@ use tokio_tungstenite::tungstenite::protocol::Message;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::{WebSocketStream, client_async};
 
-use crate::http::gateway::{add_user, ask, until_watches};
-use crate::rig::{Server, http_get, put};
+use crate::http::gateway::{add_user, ask, log_in, until_watches};
+use crate::rig::{Server, http_get, parsed, put};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -46,8 +46,7 @@ async fn next(socket: &mut Socket) -> Message {
 }
 
 async fn line(socket: &mut Socket) -> Value {
-    let message = next(socket).await.into_text().expect("it is text");
-    serde_json::from_str(&message).unwrap_or_else(|error| panic!("{error}: {message}"))
+    parsed(&next(socket).await.into_text().expect("it is text"))
 }
 
 async fn send(socket: &mut Socket, value: Value) {
@@ -58,7 +57,7 @@ async fn send(socket: &mut Socket, value: Value) {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_websocket_client_watches_and_renews_a_lease() {
     let server = Server::start("ws", &[]).await;
-    let port = server.layout.ports[0].0;
+    let port = server.port();
     let mut watch = open(port, "/v3/watch").await;
     for id in ["1", "2"] {
         send(&mut watch, json!({"create_request": {"key": "YQ==", "watch_id": id}})).await;
@@ -85,7 +84,7 @@ async fn a_websocket_client_watches_and_renews_a_lease() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_call_with_one_answer_ends_its_connection() {
     let server = Server::start("ws-one", &[]).await;
-    let port = server.layout.ports[0].0;
+    let port = server.port();
     for (path, request, field) in [
         ("/v3/kv/put", json!({"key": "YQ==", "value": "MQ=="}), "header"),
         ("/v3/kv/range", json!({"key": "YQ=="}), "kvs"),
@@ -112,12 +111,10 @@ async fn a_call_with_one_answer_ends_its_connection() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_token_is_accepted_as_a_websocket_protocol_or_as_a_cookie() {
     let server = Server::start("ws-token", &[]).await;
-    let port = server.layout.ports[0].0;
-    let ask = |path: &str, body: Value| ask(port, path, &body);
+    let port = server.port();
     add_user(port, "root", "root");
-    ask("/v3/auth/enable", json!({}));
-    let login = ask("/v3/auth/authenticate", json!({"name": "root", "password": "pw"}));
-    let token = login["token"].as_str().expect("a token is text");
+    ask(port, "/v3/auth/enable", &json!({}));
+    let token = log_in(port, "root");
     let protocol = [("sec-websocket-protocol", &*format!("Bearer, {token}"))];
     let cookie = [("cookie", &*format!("token={token}"))];
     for (fields, answered, is_let_in) in
@@ -135,7 +132,7 @@ async fn a_token_is_accepted_as_a_websocket_protocol_or_as_a_cookie() {
 #[tokio::test]
 async fn invalid_websocket_requests_are_refused() {
     let server = Server::start("ws-bad", &["--cors=http://page:80"]).await;
-    let port = server.layout.ports[0].0;
+    let port = server.port();
     for (fields, status) in [
         (&[("origin", "http://page:80")][..], 101),
         (&[("origin", "http://evil:80")], 403),

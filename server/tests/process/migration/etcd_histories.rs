@@ -17,7 +17,6 @@
 //! 3.7.1-seed-9    the same
 //! ```
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use holdfast_jepsen::harness::etcd::files::{DATABASE, Files};
@@ -27,7 +26,7 @@ use holdfast_jepsen::harness::gunzip;
 use holdfast_storage::test_aids::skipped;
 use serde_json::{Value, json};
 
-use crate::rig::{Server, has_all, util};
+use crate::rig::{Server, has_all, listing, text};
 
 mod answers;
 mod history;
@@ -54,8 +53,7 @@ fn random_histories_of_real_etcds_are_imported_completely() {
 #[test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn recorded_histories_of_real_etcds_are_imported_completely() {
-    let files = fs::read_dir(records()).expect("the fixtures are there");
-    let files: Vec<PathBuf> = files.map(|file| file.expect("is listed").path()).collect();
+    let files = listing(records());
     assert!(!files.is_empty());
     for file in files {
         let name = file.file_name().expect("it has a name").to_string_lossy();
@@ -100,17 +98,16 @@ impl Case {
     fn compare(&self, name: &str) {
         let mut server = Server::prepare(&format!("{name}-import"), &[]);
         let mut restored = Server::prepare(&format!("{name}-restore"), &[]);
-        let (source, target) = (server.layout.data_dir(0), restored.layout.data_dir(0));
+        let source = server.layout.data_dir(0);
         self.files.write(&source);
-        let [from, to] = [&source, &target].map(|path| path.to_str().expect("it is text"));
-        let said = util(&["snapshot", "restore", from, "--data-dir", to, "--bump-revision=0"]);
+        let said = restored.restore(&[&text(&source), "--bump-revision=0"]);
         self.tells_v2_keys(name, &said);
         self.is_served(name, &mut restored);
 
         let alone = format!("--initial-cluster={}={}", self.name, server.peer_url(0));
         server.layout.flags = vec![format!("--name={}", self.name), alone];
         if self.members.len() > 1 {
-            let advice = server.refuses();
+            let advice = server.refuses(&[]);
             if self.members.iter().all(|it| (it["isLearner"] == true) != (it["name"] == self.name))
             {
                 has_all(&advice, &["still has a learner", "once with --force-new-cluster"]);
@@ -136,7 +133,7 @@ impl Case {
     /// Starts a member, and compares its answers with etcd's.
     fn is_served(&self, name: &str, server: &mut Server) -> Gateway {
         server.launch();
-        let port = server.layout.ports[0].0;
+        let port = server.port();
         let root = server.blocking_wait_until(0, || Gateway::serving(port)).expect(name);
         let last = self.answers["revision"].as_u64().expect("is a number");
         let mut found = answers::all(&root, last);

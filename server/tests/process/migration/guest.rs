@@ -43,11 +43,8 @@ impl Pair {
     fn launch(&mut self, at: usize, flags: &[&str]) {
         let (members, mut command) = (&mut self.0.members, Command::new(binary()));
         let all = format!("--initial-cluster={}", members.initial_cluster(&[ETCD, GUEST]));
-        command
-            .args(members.arguments(at))
-            .args([&all, "--initial-cluster-state=existing"])
-            .args(flags);
-        members.start_as(at, &mut command).expect("the binary runs");
+        command.args(members.arguments(at)).args([&all, "--initial-cluster-state=existing"]);
+        members.start_as(at, command.args(flags)).expect("the binary runs");
     }
 
     fn command(&self, at: usize, words: &str) -> impl Fn() -> (bool, String) + use<> {

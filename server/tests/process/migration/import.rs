@@ -16,7 +16,7 @@ use holdfast_storage::disk::rename_file;
 use prost::Message;
 use rustix::fs::{FlockOperation, flock};
 
-use crate::rig::{Server, has_all, holdfast, printed, revision, run, util_fails};
+use crate::rig::{Server, ctl_at, has_all, listing, revision, run, text, util, util_fails};
 use crate::storage::member_folder::unpack;
 
 const ROOT: [&str; 2] = ["--user", "root:secret"];
@@ -46,17 +46,8 @@ fn etcd(name: &str, version: &str) -> (Server, PathBuf) {
     (server, data_dir)
 }
 
-/// Starts the member. Users must log in, so the test waits for a log line instead of an answer.
-async fn start(server: &mut Server) {
-    drop(server.take(0));
-    drop(fs::remove_file(server.layout.log(0)));
-    server.launch();
-    server.says("ready to serve").await;
-}
-
 fn ctl(server: &Server, user: [&str; 2], args: &[&str]) -> String {
-    let url = server.layout.client_url(0);
-    run("ctl", &[&["--endpoints", &url], &user, args].concat()).1
+    ctl_at(&server.client_url(0), &[&user, args].concat()).1
 }
 
 /// Compares the keys at all revisions with those of the real etcd.
@@ -77,12 +68,11 @@ fn has_hashes(server: &Server, version: &str) {
 async fn a_member_goes_on_with_the_data_of_etcd() {
     for version in ["3.5", "3.6", "3.7"] {
         let (mut server, data_dir) = etcd("import", version);
-        start(&mut server).await;
+        server.serves().await;
         has_hashes(&server, version);
         let ann = ["--user", "ann:word"];
         assert_eq!(ctl(&server, ann, &["get", "own"]), "own\n2\n", "{version}");
-        let refused = ctl(&server, ann, &["put", "other", "1"]);
-        assert!(refused.contains("permission denied"), "{refused}");
+        has_all(&ctl(&server, ann, &["put", "other", "1"]), &["permission denied"]);
         let leases = ctl(&server, ROOT, &["lease", "list"]);
         assert_eq!(leases, "found 1 leases\n0000000000000007\n", "{version}");
         let lease = ctl(&server, ROOT, &["lease", "timetolive", "7"]);
@@ -94,7 +84,7 @@ async fn a_member_goes_on_with_the_data_of_etcd() {
         has_all(&written, &[ids[0], ids[1], "\"revision\":18"]);
 
         server.kill();
-        start(&mut server).await;
+        server.serves().await;
         server.says("etcd-outdated are outdated").await;
         assert_eq!(ctl(&server, ROOT, &["get", "new"]), "new\n1\n");
         has_hashes(&server, version);
@@ -106,12 +96,12 @@ async fn a_member_goes_on_with_the_data_of_etcd() {
 
         server.kill();
         fs::remove_dir_all(data_dir.join("member/etcd-outdated")).expect("they may be deleted");
-        start(&mut server).await;
+        server.serves().await;
         assert_eq!(ctl(&server, ROOT, &["get", "new"]), "new\n1\n");
 
         server.kill();
         fs::remove_dir_all(data_dir.join("member")).expect("is there");
-        start(&mut server).await;
+        server.serves().await;
         assert_eq!(crate::rig::ctl(&server, &["get", "", "--prefix"]), "", "the member is reset");
     }
 }
@@ -125,7 +115,7 @@ async fn an_interrupted_import_starts_over() {
         for file in files.into_iter().chain(["wal/0000000000000001.seg"]) {
             write(&data_dir.join("holdfast").join(file), b"4");
         }
-        start(&mut server).await;
+        server.serves().await;
         has_hashes(&server, "3.7");
     }
 }
@@ -133,7 +123,7 @@ async fn an_interrupted_import_starts_over() {
 /// A directory in which an earlier release has imported etcd's data, and has put the key `new`.
 async fn imported_earlier(name: &str) -> (Server, PathBuf) {
     let (mut server, data_dir) = etcd(name, "3.7");
-    start(&mut server).await;
+    server.serves().await;
     assert_eq!(ctl(&server, ROOT, &["put", "new", "1"]), "OK\n");
     server.kill();
     for (from, to) in [
@@ -159,11 +149,11 @@ async fn the_import_of_an_earlier_release_is_converted_unless_etcd_has_run_since
     let note = data_dir.join("holdfast/taken-over");
     let noted = fs::read(&note).expect("is there");
     write(&note, b"1");
-    has_all(&server.refuses(), &["an etcd has run in", "holdfast away"]);
+    server.refuses(&["an etcd has run in", "holdfast away"]);
     let database = data_dir.join(DATABASE).display().to_string();
     has_all(&run("util", &["hashkv", &database]).1, &["Warning: reading etcd's files"]);
     write(&note, &noted);
-    start(&mut server).await;
+    server.serves().await;
     assert_eq!(ctl(&server, ROOT, &["get", "new"]), "new\n1\n");
     assert!(data_dir.join(DATABASE).is_dir() && !data_dir.join("holdfast/data").exists());
 }
@@ -176,11 +166,10 @@ async fn a_member_that_has_lost_its_superblock_does_not_go_back_to_the_data_of_e
     }
     let target = data_dir.with_extension("rescued").display().to_string();
     for source in [data_dir.clone(), data_dir.join("member"), data_dir.join(DATABASE)] {
-        let source = source.display().to_string();
-        let restore = ["snapshot", "restore", &source, "--data-dir", &target];
+        let restore = ["snapshot", "restore", &text(&source), "--data-dir", &target];
         util_fails(&restore, "data/superblock is missing");
     }
-    has_all(&server.refuses(), &["snap/db/superblock is missing"]);
+    server.refuses(&["snap/db/superblock is missing"]);
 }
 
 /// kubeadm copies its backup of etcd over the directory when an upgrade has failed.
@@ -197,7 +186,7 @@ async fn the_logged_command_puts_the_files_of_etcd_back() {
             log = wal_dir.join(log.file_name().expect("has a name"));
         }
         for _ in 0..3 {
-            start(&mut server).await;
+            server.serves().await;
             assert_eq!(ctl(&server, ROOT, &["get", "new"]), "");
             assert_eq!(ctl(&server, ROOT, &["put", "new", "1"]), "OK\n");
             server.kill();
@@ -207,7 +196,7 @@ async fn the_logged_command_puts_the_files_of_etcd_back() {
             let command = command.split(['"', '\n']).next().expect("has an end");
             write(&log, &fixture("3.7", "wal.gz"));
             if !has_wal_dir {
-                has_all(&server.refuses(), &["both Holdfast and etcd", command]);
+                server.refuses(&["both Holdfast and etcd", command]);
             }
             assert!(Command::new("sh").args(["-c", command]).status().expect("runs").success());
             assert!(fs::read(data_dir.join(DATABASE)).expect("is back") == fixture("3.7", "db.gz"));
@@ -221,12 +210,12 @@ async fn the_log_may_be_in_a_directory_of_its_own() {
     let (mut server, data_dir) = etcd("import-wal-dir", "3.7");
     let wal_dir = data_dir.with_extension("wal");
     rename_file(&data_dir.join("member/wal"), &wal_dir).expect("is moved");
-    has_all(&server.refuses(), &["but no log in", "start Holdfast with the same flag"]);
+    server.refuses(&["but no log in", "start Holdfast with the same flag"]);
     server.layout.flags = vec![format!("--wal-dir={}", wal_dir.display())];
-    start(&mut server).await;
+    server.serves().await;
     has_hashes(&server, "3.7");
     server.kill();
-    start(&mut server).await;
+    server.serves().await;
     has_hashes(&server, "3.7");
 }
 
@@ -284,19 +273,14 @@ async fn a_transaction_that_etcd_may_have_refused_is_a_warning() {
     for (version, before, is_applied) in cases {
         let (mut server, data_dir) = etcd("import-doubtful", version);
         append(&data_dir.join(LOG), &[before, &requests[..]].concat());
-        let target = data_dir.with_extension("restored").display().to_string();
-        let source = data_dir.display().to_string();
-        let (succeeded, said) =
-            run("util", &["snapshot", "restore", &source, "--data-dir", &target]);
-        assert!(succeeded && said.contains(warning) == is_applied, "{version}: {said}");
-        start(&mut server).await;
+        let target = server.path("restored");
+        let said = util(&["snapshot", "restore", &text(&data_dir), "--data-dir", &target]);
+        assert_eq!(said.contains(warning), is_applied, "{version}: {said}");
+        server.serves().await;
         assert_eq!(server.said().contains(warning), is_applied, "{version}");
         assert_eq!(ctl(&server, ROOT, &["get", "own"]), "own\nnew\n", "{version}");
-        assert_eq!(
-            ctl(&server, ROOT, &["get", "blind"]) == "blind\nnew\n",
-            is_applied,
-            "{version}"
-        );
+        let blind = ctl(&server, ROOT, &["get", "blind"]);
+        assert_eq!(blind == "blind\nnew\n", is_applied, "{version}");
     }
 }
 
@@ -361,7 +345,7 @@ async fn the_files_of_an_etcd_whose_cluster_works_are_not_forced() {
         write!(call, "HTTP/1.1 200 OK\r\n{head}\r\n\r\n{page}").expect("it waits");
     });
     server.layout.flags = vec!["--force-new-cluster".into()];
-    has_all(&server.refuses(), &["still works (members 5 answer)", "holdfast ctl takeover next"]);
+    server.refuses(&["still works (members 5 answer)", "holdfast ctl takeover next"]);
     assert!(data_dir.join(DATABASE).is_file(), "etcd's files stay");
 }
 
@@ -370,21 +354,17 @@ async fn the_files_of_an_etcd_whose_cluster_works_are_not_forced() {
 async fn data_of_an_etcd_with_several_members_is_refused_with_migration_commands() {
     let (mut server, data_dir) = etcd("import-several", "3.7");
     add_member(&data_dir.join(DATABASE), 23801);
-    let said = server.refuses();
     let new = format!("{}.holdfast", data_dir.display());
-    has_all(&said, &["an etcd with 2 members", "--name one", "--name two", &new]);
+    server.refuses(&["an etcd with 2 members", "--name one", "--name two", &new]);
     assert!(!data_dir.join("holdfast").exists(), "nothing was made");
 
     let mut other = Server::prepare("import-restored", &[]);
-    let target = other.layout.data_dir(0).to_owned();
-    let mut restore = holdfast(&["util", "snapshot", "restore"]);
-    let (_, text) = printed(restore.arg(&data_dir).arg("--data-dir").arg(&target));
-    has_all(&text, &["revision 17, ", "added member "]);
-    start(&mut other).await;
+    has_all(&other.restore(&[&text(&data_dir)]), &["revision 17, ", "added member "]);
+    other.serves().await;
     has_hashes(&other, "3.7");
 
     server.layout.flags = vec!["--force-new-cluster".into()];
-    start(&mut server).await;
+    server.serves().await;
     has_hashes(&server, "3.7");
     let members = ctl(&server, ROOT, &["member", "list"]);
     assert_eq!(members.lines().count(), 1, "{members}");
@@ -397,24 +377,23 @@ async fn data_that_is_damaged_or_in_use_is_refused_and_left_alone() {
     let (database, log) = (data_dir.join(DATABASE), data_dir.join(LOG));
     let running = File::open(&database).expect("is there");
     flock(&running, FlockOperation::LockExclusive).expect("nobody else has it");
-    has_all(&server.refuses(), &["an etcd is still running there", DATABASE]);
+    server.refuses(&["an etcd is still running there", DATABASE]);
     drop(running);
 
     let sound = fs::read(&log).expect("is there");
     let mut damaged = sound.clone();
     damaged[1500] ^= 1;
     fs::write(&log, damaged).expect("is written");
-    has_all(&server.refuses(), &["etcd's data is damaged", LOG, "byte 1", "snapshot restore"]);
+    server.refuses(&["etcd's data is damaged", LOG, "byte 1", "snapshot restore"]);
     fs::write(&log, sound).expect("is written");
 
     let sound = fs::read(&database).expect("is there");
     fs::write(&database, b"bbolt").expect("is written");
-    has_all(&server.refuses(), &["etcd's data is damaged", DATABASE, "snapshot restore"]);
+    server.refuses(&["etcd's data is damaged", DATABASE, "snapshot restore"]);
     fs::remove_file(&database).expect("is there");
-    has_all(&server.refuses(), &["there is a log of etcd in", "but not its database"]);
+    server.refuses(&["there is a log of etcd in", "but not its database"]);
     fs::write(&database, sound).expect("is written");
     fs::remove_file(&log).expect("is there");
-    has_all(&server.refuses(), &["there is etcd's database", "but no log in"]);
-    let left = fs::read_dir(&data_dir).expect("is read").count();
-    assert_eq!(left, 1, "only what was there before");
+    server.refuses(&["there is etcd's database", "but no log in"]);
+    assert_eq!(listing(&data_dir).len(), 1, "only what was there before");
 }

@@ -11,7 +11,7 @@ use holdfast_etcd_peer::raftpb::NORMAL;
 use serde_json::json;
 
 use crate::http::web::{Response, request, send};
-use crate::rig::{Cluster, has_all, run};
+use crate::rig::{Cluster, ctl_at, has_all, run};
 use leader::{HEADERS, LEADER, Leader, SHADOW};
 
 /// The scripted etcd leader is member 0, and the Holdfast learner is member 1.
@@ -26,14 +26,11 @@ impl Pair {
         let leader = Leader::start(cluster.layout.ports[0].1);
         let voter = json!({"id": LEADER, "peerURLs": [cluster.peer_url(0)], "name": "e1"});
         let learner = json!({"id": SHADOW, "peerURLs": [cluster.peer_url(1)], "isLearner": true});
+        let removed = json!({"id": 0xdead, "peerURLs": [cluster.peer_url(1)], "isLearner": true});
         let mut state = leader.state();
         state.change(0, LEADER, &voter);
         state.append(NORMAL, b"\xa2\x06\x02\x08\x07\xa2\x51\x07\x0a\x053.7.0".to_vec());
-        state.change(
-            3,
-            0xdead,
-            &json!({"id": 0xdead, "peerURLs": [cluster.peer_url(1)], "isLearner": true}),
-        );
+        state.change(3, 0xdead, &removed);
         state.change(1, 0xdead, &json!({}));
         state.change(3, SHADOW, &learner);
         state.members = json!([voter, learner]);
@@ -57,9 +54,8 @@ impl Pair {
     }
 
     fn put(&self, key: u8) {
-        self.leader
-            .state()
-            .append(NORMAL, [b"\x22\x03\x0a\x01", &[key][..], b"\xa2\x06\x02\x08\x07"].concat());
+        let put = [b"\x22\x03\x0a\x01", &[key][..], b"\xa2\x06\x02\x08\x07"].concat();
+        self.leader.state().append(NORMAL, put);
     }
 
     /// Repeats a command at the Holdfast learner until it succeeds and prints something.
@@ -69,6 +65,11 @@ impl Pair {
         let attempt =
             || Some(run("ctl", &words)).filter(|(is_done, said)| *is_done && !said.is_empty());
         self.cluster.blocking_wait_until(1, attempt).expect("it succeeds");
+    }
+
+    /// Sends these bytes to the Holdfast learner's peer port.
+    fn send(&self, request: &[u8]) -> Response {
+        send(self.cluster.layout.ports[1].1, request)
     }
 
     fn ask(&self, from: u64, line: &str, body: &str) -> Response {
@@ -110,10 +111,8 @@ async fn a_shadow_learner_serves_only_hashes_equal_to_etcds_and_reports_the_firs
     let entries = pair.leader.state().log.len();
     pair.leader.state().hashes = hashes(b"abXdef");
     let log = pair.cluster.says(1, "differ from here on").await;
-    has_all(
-        log.lines().rfind(|line| line.contains("from here on")).expect("it was found"),
-        &["\"revision\":4"],
-    );
+    let line = log.lines().rfind(|line| line.contains("from here on"));
+    has_all(line.expect("it was found"), &["\"revision\":4"]);
     assert_eq!([2, 4, 7].map(|revision| hash(revision).status), [503; 3]);
     assert_eq!(pair.leader.state().log.len(), entries, "it proposes no alarm");
 
@@ -156,18 +155,14 @@ async fn answers_at_the_peer_url_cannot_mislead_an_etcd() {
         assert_eq!(pair.ask(4711, page, "").status, 403, "{page} is only for members");
     }
     let nameless = b"POST /leases HTTP/1.1\r\ncontent-length: 0\r\n\r\n";
-    assert_eq!(send(pair.cluster.layout.ports[1].1, nameless).status, 400, "etcd names no sender");
+    assert_eq!(pair.send(nameless).status, 400, "etcd names no sender");
     assert_eq!(pair.ask(LEADER, "POST /leases/other", "").status, 405);
     assert_eq!(pair.ask(LEADER, "POST /raft", "\x7f").status, 400);
     assert_eq!(pair.ask(LEADER, "POST /raft/snapshot", "not a snapshot").status, 503);
     let stream = pair.ask(LEADER, "GET /raft/stream/msgapp/e1", "");
     assert_eq!(stream.status, 200);
     assert!(stream.field("x-server-version").is_some_and(|release| release.starts_with("3.7.")));
-    let stranger = send(
-        pair.cluster.layout.ports[1].1,
-        b"POST /raft HTTP/1.1\r\nx-etcd-cluster-id: c2\r\n\r\n",
-    );
-    assert_eq!(stranger.status, 412);
+    assert_eq!(pair.send(b"POST /raft HTTP/1.1\r\nx-etcd-cluster-id: c2\r\n\r\n").status, 412);
 
     let removed = |pair: &Pair| pair.ask(0xdead, "GET /raft/stream/message/dead", "").status;
     assert_eq!(removed(&pair), 404, "a learner ends no etcd");
@@ -189,7 +184,7 @@ async fn a_shadow_learner_survives_a_kill_and_ends_when_it_is_removed() {
     pair.launch();
     pair.wait_for("get b --consistency=s");
     pair.leader.state().has_removed_shadow = true;
-    has_all(&pair.cluster.ends(1, 0), &["permanently removed"]);
+    pair.cluster.ends(1, 0, &["permanently removed"]);
 }
 
 #[tokio::test]
@@ -211,20 +206,14 @@ async fn a_stalled_member_sends_its_clients_away_and_still_tells_its_status() {
     pair.put(b'b');
     early.read_to_end(&mut Vec::new()).expect("the member ends the connection");
     let mut late = connect();
-    let endpoint = format!("--endpoints={}", pair.cluster.client_url(1));
+    let url = pair.cluster.client_url(1);
     for _ in 0..2 {
         pair.wait_for("endpoint status");
-        has_all(
-            &run("ctl", &[&endpoint, "endpoint", "status"]).1,
-            &["cannot apply an entry of etcd"],
-        );
-        has_all(&run("ctl", &[&endpoint, "put", "c", "3"]).1, &["server stopped"]);
+        has_all(&ctl_at(&url, &["endpoint", "status"]).1, &["cannot apply an entry of etcd"]);
+        has_all(&ctl_at(&url, &["put", "c", "3"]).1, &["server stopped"]);
         pair.cluster.kill(1);
-        assert_eq!(
-            late.read(&mut [0]).unwrap_or(0),
-            0,
-            "a client that waits for the greeting gets none"
-        );
+        let greeting = late.read(&mut [0]).unwrap_or(0);
+        assert_eq!(greeting, 0, "a client that waits for the greeting gets none");
         pair.launch();
     }
 }
@@ -235,10 +224,10 @@ fn a_member_refuses_to_join_a_too_old_etcd_or_to_join_twice() {
     let mut pair = Pair::prepare("shadow-refusals");
     pair.leader.state().members[1]["clientURLs"] = json!([pair.cluster.client_url(1)]);
     pair.launch();
-    let said = pair.cluster.ends(1, 1);
-    has_all(&said, &["already been bootstrapped", "member remove", "takeover next"]);
+    let said =
+        pair.cluster.ends(1, 1, &["already been bootstrapped", "member remove", "takeover next"]);
     assert!(!said.contains("member replace"), "{said}");
     pair.leader.state().release = "3.5.21";
     pair.launch();
-    has_all(&pair.cluster.ends(1, 1), &["runs etcd 3.5.21", "stopped data directory"]);
+    pair.cluster.ends(1, 1, &["runs etcd 3.5.21", "stopped data directory"]);
 }

@@ -5,11 +5,11 @@ use std::ops::{Deref, DerefMut};
 use std::process::Command;
 use std::time::Duration;
 
-use holdfast_jepsen::harness;
+use holdfast_jepsen::harness::{self, Authority};
 use tonic::transport::Channel;
 
-use super::{binary, scratch, util};
-use crate::proto::etcdserverpb::KvClient;
+use super::{READY, binary, has_all, http_get, pb, scratch, strs, text, util};
+use pb::{KvClient, MaintenanceClient};
 
 pub(crate) struct Cluster(harness::Cluster);
 
@@ -63,25 +63,58 @@ impl Cluster {
         self.0.kill(at).expect("it runs");
     }
 
-    /// Runs `util snapshot restore` with these arguments, and with the flags that name a member.
-    pub(crate) fn restore_as_founder(&self, at: usize, args: &[&str]) {
-        let identity = self.identity(at);
-        let identity = Vec::from_iter(identity.iter().map(String::as_str));
-        util(&[&["snapshot", "restore"], args, &identity].concat());
+    /// Kills a member, and deletes its data directory.
+    pub(crate) fn lose_data(&mut self, at: usize) {
+        self.kill(at);
+        std::fs::remove_dir_all(self.layout.data_dir(at)).expect("its data can be removed");
     }
 
-    /// Waits until a member ends by itself, with this exit code. Returns its log.
-    pub(crate) fn ends(&mut self, at: usize, code: i32) -> String {
+    /// The path of a file in the test's folder.
+    pub(crate) fn path(&self, name: &str) -> String {
+        text(&self.layout.dir.join(name))
+    }
+
+    /// Writes `ca.crt`, and a certificate with this name for 127.0.0.1. Returns the authority, and
+    /// the flags of a server that shows the certificate.
+    pub(crate) fn certify(&self, name: &str) -> (Authority, [String; 2]) {
+        let authority = Authority::new("ca");
+        authority.write(&self.layout.dir.join("ca.crt"));
+        let own = authority.issue(&self.layout.dir, name, &["127.0.0.1"]);
+        let (certificate, key) = (own.certificate.display(), own.key.display());
+        (authority, [format!("--cert-file={certificate}"), format!("--key-file={key}")])
+    }
+
+    /// Runs `util snapshot restore` with these arguments, and with the flags that name a member.
+    pub(crate) fn restore_as_founder(&self, at: usize, args: &[&str]) {
+        util(&[&["snapshot", "restore"], args, &strs(&self.identity(at))].concat());
+    }
+
+    /// Waits until a member ends by itself, with this exit code and these parts in its log. Returns
+    /// the log.
+    pub(crate) fn ends(&mut self, at: usize, code: i32, parts: &[&str]) -> String {
         let status = self.blocking_wait_for_end(at).expect("it ends");
         let said = self.layout.last_lines(at, 1000);
         assert_eq!(status.code(), Some(code), "{said}");
         assert!(!said.contains("panicked"), "{said}");
+        has_all(&said, parts);
         said
     }
 
     /// Waits until a member's log contains `text`. Returns the whole log.
     pub(crate) async fn says(&self, at: usize, text: &str) -> String {
         self.wait_for_log(at, 0, text).await.expect("it is logged")
+    }
+
+    /// Waits until all members have logged that they serve.
+    pub(crate) async fn all_serve(&self) {
+        for at in 0..self.size() {
+            self.says(at, READY).await;
+        }
+    }
+
+    /// The response to an HTTP GET at a member's client port.
+    pub(crate) fn page(&self, at: usize, path: &str) -> String {
+        http_get(self.layout.ports[at].0, path)
     }
 
     /// Waits until a member listens, and connects to it.
@@ -91,6 +124,15 @@ impl Cluster {
 
     pub(crate) async fn kv(&self, at: usize) -> KvClient {
         KvClient::new(self.channel(at).await)
+    }
+
+    pub(crate) async fn maintenance(&self, at: usize) -> MaintenanceClient {
+        MaintenanceClient::new(self.channel(at).await)
+    }
+
+    pub(crate) async fn status(&self, at: usize) -> pb::StatusResponse {
+        let status = self.maintenance(at).await.status(pb::StatusRequest {}).await;
+        status.expect("it answers").into_inner()
     }
 }
 

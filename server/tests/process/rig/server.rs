@@ -11,7 +11,7 @@ use holdfast_jepsen::client;
 use holdfast_jepsen::harness::Signal;
 use tonic::transport::{Channel, Endpoint};
 
-use super::{Cluster, START_MAX, pb, read};
+use super::{Cluster, READY, START_MAX, listing, pb, put_all, read, text, util};
 use crate::proto::etcdserverpb::KvClient;
 
 pub(crate) struct Server {
@@ -46,6 +46,19 @@ impl Server {
         self.answers().await;
     }
 
+    /// Deletes the member's log output, starts it, and waits until it logs that it serves. Unlike
+    /// [`Server::restart`], this needs no login.
+    pub(crate) async fn serves(&mut self) {
+        self.launch_anew();
+        self.says(READY).await;
+    }
+
+    fn launch_anew(&mut self) {
+        drop(self.take(0));
+        drop(std::fs::remove_file(self.layout.log(0)));
+        self.launch();
+    }
+
     pub(crate) async fn answers(&mut self) {
         self.occupant = self.wait_until_ready().await.expect("it answers").pop();
         assert!(self.occupant.is_some(), "it was not started");
@@ -73,17 +86,26 @@ impl Server {
         self.wait_for_end(0).await.expect("it stops");
     }
 
+    /// Kills the member, or stops it in order.
+    pub(crate) async fn end(&mut self, is_killed: bool) {
+        if is_killed { self.kill() } else { self.stop().await }
+    }
+
+    /// Runs `util snapshot restore` into the member's data directory. Returns its output.
+    pub(crate) fn restore(&self, args: &[&str]) -> String {
+        let data_dir = text(&self.layout.data_dir(0));
+        util(&[&["snapshot", "restore", "--data-dir", &data_dir], args].concat())
+    }
+
     pub(crate) fn assert_running(&mut self) {
         assert!(self.process(0).is_some(), "it was not started");
         self.check_alive().expect("it goes on");
     }
 
-    /// Starts the member, which must refuse to start. Returns its log.
-    pub(crate) fn refuses(&mut self) -> String {
-        drop(self.take(0));
-        drop(std::fs::remove_file(self.layout.log(0)));
-        self.launch();
-        self.ends(0, 1)
+    /// Starts the member, which must refuse to start, with these parts in its log. Returns the log.
+    pub(crate) fn refuses(&mut self, parts: &[&str]) -> String {
+        self.launch_anew();
+        self.ends(0, 1, parts)
     }
 
     /// The member's log so far.
@@ -105,12 +127,18 @@ impl Server {
 
     /// The paths of the log's segments, in the order of their names.
     pub(crate) fn segments(&self) -> Vec<PathBuf> {
-        let folder = self.layout.member_dir(0).join("wal");
-        let files = std::fs::read_dir(folder).expect("a member has a log");
-        let mut files: Vec<PathBuf> = files.map(|file| file.expect("is read").path()).collect();
+        let mut files = listing(self.layout.member_dir(0).join("wal"));
         files.retain(|file| file.extension().is_some_and(|extension| extension == "seg"));
-        files.sort();
         files
+    }
+
+    /// The client port.
+    pub(crate) fn port(&self) -> u16 {
+        self.layout.ports[0].0
+    }
+
+    pub(crate) fn page(&self, path: &str) -> String {
+        self.cluster.page(0, path)
     }
 
     pub(crate) async fn channel(&self) -> Channel {
@@ -124,6 +152,11 @@ impl Server {
     /// Reads keys on a new connection.
     pub(crate) async fn read(&self, keys: pb::RangeRequest) -> pb::RangeResponse {
         read(&self.kv().await, keys).await
+    }
+
+    /// Sends the puts on a new connection.
+    pub(crate) async fn put_all(&self, puts: impl IntoIterator<Item = pb::PutRequest>) {
+        put_all(&mut self.kv().await, puts).await;
     }
 
     /// The settings for a connection whose calls have no deadline.

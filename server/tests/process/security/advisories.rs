@@ -7,13 +7,13 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use base64::prelude::{BASE64_STANDARD, Engine};
 use holdfast_jepsen::harness::Scheme;
+use holdfast_jepsen::harness::etcd::gateway::base64;
 use serde_json::{Value, json};
 
-use super::users::{DENIED, NAMELESS, log_in, populate};
+use super::users::{DENIED, NAMELESS, log_in, populated};
 use crate::http::web::send;
-use crate::rig::{Cluster, Server, ctl, free_port, has_all, run};
+use crate::rig::{Cluster, Server, ctl, ctl_at, free_port, has_all};
 
 /// A member with users. Bob may read and write `[a, c)`, and only write `w`. The keys `w` and `x` hold
 /// secrets, and `x` has the lease 7.
@@ -25,16 +25,14 @@ struct Guarded {
 
 impl Guarded {
     async fn start(name: &str) -> Guarded {
-        let server = Server::start(name, &["--bcrypt-cost=4"]).await;
-        let channel = server.channel().await;
-        populate(&channel).await;
+        let (server, channel) = populated(name, &[]).await;
         ctl(&server, &["--user=root:r", "role", "grant-permission", "ab", "write", "w"]);
         let root = log_in(&channel, "root", "r").await.expect("the right password");
         let bob = log_in(&channel, "bob", "b").await.expect("the right password");
         let guarded = Guarded { server, root, bob };
         guarded.allows(&guarded.root, "lease/grant", &json!({"ID": 7, "TTL": 3600}));
         for (name, lease) in [("w", 0), ("x", 7)] {
-            let put = json!({"key": key(name), "value": key("secret"), "lease": lease});
+            let put = json!({"key": base64(name), "value": base64("secret"), "lease": lease});
             guarded.allows(&guarded.root, "kv/put", &put);
         }
         guarded
@@ -47,8 +45,7 @@ impl Guarded {
         // The answer to HTTP/1.0 has no chunks.
         let body = request.to_string();
         let head = format!("POST /v3/{path} HTTP/1.0\r\n{login}content-length: {}", body.len());
-        send(self.server.layout.ports[0].0, format!("{head}\r\n\r\n{body}").as_bytes())
-            .first_value()
+        send(self.server.port(), format!("{head}\r\n\r\n{body}").as_bytes()).first_value()
     }
 
     fn allows(&self, token: &str, path: &str, request: &Value) {
@@ -69,10 +66,6 @@ impl Guarded {
             self.allows(&self.root, "kv/txn", txn);
         }
     }
-}
-
-fn key(text: &str) -> String {
-    BASE64_STANDARD.encode(text)
 }
 
 #[tokio::test]
@@ -106,12 +99,12 @@ async fn cve_2026_33413_members_alarms_leases_and_compaction_need_a_user() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn cve_2026_33343_nested_transactions_need_the_permissions_for_their_keys() {
     let member = Guarded::start("advisory-nested").await;
-    let inner = json!({"success": [{"request_put": {"key": key("a")}}]});
+    let inner = json!({"success": [{"request_put": {"key": base64("a")}}]});
     member.allows(&member.bob, "kv/txn", &json!({"success": [{"request_txn": inner}]}));
-    member.needs_permission(&json!({"compare": [{"key": key("x"), "target": "VALUE"}]}));
+    member.needs_permission(&json!({"compare": [{"key": base64("x"), "target": "VALUE"}]}));
     for operation in ["request_range", "request_put", "request_delete_range"] {
         for branch in ["success", "failure"] {
-            member.needs_permission(&json!({branch: [{operation: {"key": key("x")}}]}));
+            member.needs_permission(&json!({branch: [{operation: {"key": base64("x")}}]}));
         }
     }
 }
@@ -121,9 +114,9 @@ async fn cve_2026_33343_nested_transactions_need_the_permissions_for_their_keys(
 async fn cve_2026_44283_a_put_in_a_transaction_needs_permissions_for_old_values_and_leases() {
     let member = Guarded::start("advisory-puts").await;
     let txn = |put: Value| json!({"success": [{"request_put": put}]});
-    member.allows(&member.bob, "kv/txn", &txn(json!({"key": key("w")})));
-    member.needs_permission(&txn(json!({"key": key("w"), "prev_kv": true})));
-    member.needs_permission(&txn(json!({"key": key("a"), "lease": 7})));
+    member.allows(&member.bob, "kv/txn", &txn(json!({"key": base64("w")})));
+    member.needs_permission(&txn(json!({"key": base64("w"), "prev_kv": true})));
+    member.needs_permission(&txn(json!({"key": base64("a"), "lease": 7})));
 }
 
 #[tokio::test]
@@ -151,8 +144,7 @@ async fn cve_2026_73500_no_port_waits_for_a_handshake_for_ever() {
         }
     }
     let put = ["put", "a", "1", "--insecure-skip-tls-verify", "--command-timeout=30s"];
-    let (_, said) = run("ctl", &[&put[..], &["--endpoints", &cluster.client_url(0)]].concat());
-    assert_eq!(said, "OK\n");
+    assert_eq!(ctl_at(&cluster.client_url(0), &put).1, "OK\n");
     for mut stream in waiting {
         stream.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout above 0");
         let ended = stream.read_to_end(&mut Vec::new()).map_err(|error| error.kind());

@@ -10,7 +10,7 @@ use holdfast_jepsen::dice::Dice;
 use holdfast_jepsen::harness::Signal;
 
 use super::tls::read_to_end;
-use crate::rig::{Cluster, Server, get, has_all, put};
+use crate::rig::{Cluster, Server, get, has_all, lossy, put};
 
 /// Longer than an incomplete request may keep its connection open.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -83,18 +83,12 @@ async fn garbage_on_either_port_does_not_affect_other_clients() {
     for (at, garbage) in garbage().into_iter().enumerate() {
         for (port, wanted) in [(client, garbage.client), (peer, garbage.peer)] {
             let answer = send(port, &garbage.bytes);
-            assert!(
-                answer.starts_with(wanted),
-                "{at} at port {port}: {}",
-                String::from_utf8_lossy(&answer)
-            );
+            assert!(answer.starts_with(wanted), "{at} at port {port}: {}", lossy(&answer));
         }
         server.says(garbage.log).await;
         let value = at.to_string();
         kv.put(put("a", &value)).await.expect("the present connection goes on");
-        let mut fresh = server.kv().await;
-        let answer = fresh.range(get("a")).await.expect("a new one is served").into_inner();
-        assert_eq!(answer.kvs[0].value, value);
+        assert_eq!(server.read(get("a")).await.kvs[0].value, value, "a new one is served");
     }
     server.assert_running();
     assert!(!server.said().contains("panicked"), "{}", server.said());
@@ -104,7 +98,7 @@ async fn garbage_on_either_port_does_not_affect_other_clients() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_connection_with_half_an_http2_preface_is_closed() {
     let server = Server::start("half", &[]).await;
-    let mut stream = TcpStream::connect(("127.0.0.1", server.layout.ports[0].0)).expect("listens");
+    let mut stream = TcpStream::connect(("127.0.0.1", server.port())).expect("listens");
     stream.set_read_timeout(Some(PATIENCE)).expect("a timeout above 0");
     stream.write_all(&PREFACE[..10]).expect("it reads");
     assert_eq!(stream.read(&mut [0]).expect("it is closed, not left"), 0);

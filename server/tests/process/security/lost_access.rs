@@ -2,22 +2,21 @@
 
 use std::time::Duration;
 
-use holdfast_client::client::Queue;
 use holdfast_core::support::rng::Rng;
-use pb::{KvClient, LeaseClient, MaintenanceClient, WatchClient};
+use pb::{KvClient, MaintenanceClient, WatchClient};
+use tonic::Code;
 use tonic::transport::Channel;
-use tonic::{Code, Request};
 
-use super::users::{DENIED, log_in, populate, tokio_stream_of, with};
-use crate::api::streams::{self, create};
+use super::users::{DENIED, as_root, log_in, populate, tokio_stream_of, with};
+use crate::api::streams::{self, Renewing, create};
 use crate::proto::stub::Streaming;
 use crate::proto::{etcdserverpb as pb, v3electionpb as election};
-use crate::rig::{Server, ctl, get, next_message, put, random_bytes, refused};
+use crate::rig::{Server, ctl, ctl_lines, get, next_message, put, random_bytes, refused};
 
 /// A stream with a watcher for each key. An empty token is left out.
 async fn watch(channel: &Channel, token: &str, keys: &[&str]) -> Streaming<pb::WatchResponse> {
     let creates = Vec::from_iter(keys.iter().map(|key| create(streams::watch(key, 0))));
-    let request = as_holder(token, tokio_stream_of(creates));
+    let request = with(token, tokio_stream_of(creates));
     let stream = WatchClient::new(channel.clone()).watch(request).await;
     let mut stream = stream.expect("opens").into_inner();
     for _ in keys {
@@ -27,21 +26,11 @@ async fn watch(channel: &Channel, token: &str, keys: &[&str]) -> Streaming<pb::W
 }
 
 async fn observe(channel: &Channel, token: &str) -> Streaming<election::LeaderResponse> {
-    let request = as_holder(token, election::LeaderRequest { name: "b".into() });
+    let request = with(token, election::LeaderRequest { name: "b".into() });
     let stream = election::ElectionClient::new(channel.clone()).observe(request).await;
     let mut stream = stream.expect("opens").into_inner();
     next_message(&mut stream).await;
     stream
-}
-
-fn as_holder<T>(token: &str, request: T) -> Request<T> {
-    if token.is_empty() { Request::new(request) } else { with(token, request) }
-}
-
-fn as_root(server: &Server, lines: &[&str]) {
-    for line in lines {
-        ctl(server, &format!("--user=root:r {line}").split(' ').collect::<Vec<_>>());
-    }
 }
 
 #[tokio::test]
@@ -52,25 +41,18 @@ async fn a_stream_gets_nothing_after_its_access_has_ended() {
     ctl(&server, &["put", "b/1", "leader"]);
     let (mut watched, mut observed) =
         (watch(&channel, "", &["a"]).await, observe(&channel, "").await);
-    let renewals = tokio_stream_of(vec![pb::LeaseKeepAliveRequest { id: 7 }]);
-    let renewed = LeaseClient::new(channel.clone()).lease_keep_alive(renewals).await;
-    let mut renewed = renewed.expect("opens").into_inner();
-    next_message(&mut renewed).await;
-    ctl(&server, &["put", "other", "1"]);
-    ctl(&server, &["compact", "3"]);
+    let mut renewed = Renewing::open(&channel, "", 7).await;
+    renewed.next().await;
+    ctl_lines(&server, &["put other 1", "compact 3"]);
     populate(&channel).await;
     as_root(&server, &["put a secret", "put b/1 secret"]);
     let progress = next_message(&mut watched).await;
     let revision = progress.header.expect("it has one").revision;
-    assert_eq!(
-        (progress.watch_id, revision),
-        (-1, 3),
-        "the client can resume after the compaction"
-    );
+    assert_eq!((progress.watch_id, revision), (-1, 3), "the client can resume after compacting");
     let log_in_first = "etcdserver: access has changed: log in, and call again";
     refused(watched.message().await, Code::Unavailable, log_in_first);
     refused(observed.message().await, Code::Unavailable, log_in_first);
-    refused(renewed.message().await, Code::Unavailable, log_in_first);
+    refused(renewed.answers.message().await, Code::Unavailable, log_in_first);
 
     as_root(&server, &["role grant-permission ab read z"]);
     let bob = log_in(&channel, "bob", "b").await.expect("the right password");
@@ -96,11 +78,8 @@ async fn a_snapshot_ends_when_its_user_loses_the_role_root() {
     let channel = server.channel().await;
     // The values must not fit into the buffers of the connection, however they are compressed.
     let mut rng = Rng::new(1);
-    for key in 0..24 {
-        let value = random_bytes(&mut rng, 1 << 20);
-        let put = pb::PutRequest { value, ..put(&key.to_string(), "") };
-        KvClient::new(channel.clone()).put(put).await.expect("fits");
-    }
+    let values = (0..24).map(|key| (key.to_string(), random_bytes(&mut rng, 1 << 20)));
+    server.put_all(values.map(|(key, value)| pb::PutRequest { value, ..put(&key, "") })).await;
     populate(&channel).await;
     as_root(&server, &["user grant-role bob root"]);
     let bob = log_in(&channel, "bob", "b").await.expect("the right password");
@@ -127,21 +106,17 @@ async fn an_expired_token_ends_no_stream() {
     let bob = log_in(&channel, "bob", "b").await.expect("the right password");
     let (mut watched, mut observed) =
         (watch(&channel, &bob, &["a"]).await, observe(&channel, &bob).await);
-    let (renew, renewals) = tokio::sync::mpsc::channel(1);
-    let renew = || renew.try_send(pb::LeaseKeepAliveRequest { id: 7 }).expect("there is room");
-    renew();
-    let renewals = with(&bob, Queue(renewals));
-    let renewed = LeaseClient::new(channel.clone()).lease_keep_alive(renewals).await;
-    let mut renewed = renewed.expect("opens").into_inner();
-    next_message(&mut renewed).await;
+    let mut renewed = Renewing::open(&channel, &bob, 7).await;
+    renewed.next().await;
     tokio::time::sleep(Duration::from_millis(3_500)).await;
     let read = KvClient::new(channel).range(with(&bob, get("a"))).await;
     refused(read, Code::Unauthenticated, "etcdserver: invalid auth token");
     as_root(&server, &["role add other", "put a 1", "put b/2 second", "del b/1"]);
     assert_eq!(next_message(&mut watched).await.events.len(), 1);
     assert_eq!(next_message(&mut observed).await.kv.expect("somebody leads").value, "second");
-    renew();
-    assert_eq!(next_message(&mut renewed).await.id, 7);
+    renewed.renew(7);
+    assert_eq!(renewed.next().await.0, 7);
     as_root(&server, &["user delete bob"]);
-    assert_eq!(renewed.message().await.expect_err("its user is gone").code(), Code::Unavailable);
+    let end = renewed.answers.message().await.expect_err("its user is gone");
+    assert_eq!(end.code(), Code::Unavailable);
 }

@@ -20,9 +20,10 @@ use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
 
+use super::users::{DENIED, NAMELESS};
 use crate::api::streams::{Watching, watch};
 use crate::proto::etcdserverpb::KvClient;
-use crate::rig::{Cluster, blocking_poll, has_all, http_get, poll, put, run};
+use crate::rig::{Cluster, blocking_poll, ctl_at, fails, has_all, http_get, poll, put, strs};
 use crate::tools::proxies::Proxy;
 
 const PATIENCE: Duration = Duration::from_secs(40);
@@ -49,25 +50,31 @@ impl Secured {
         Secured { members, authority, server, client }
     }
 
-    /// Starts one member with the flags of [`Secured::mutual`].
+    /// Starts a cluster of one member.
     fn alone(name: &str) -> Secured {
         let mut cluster = Secured::prepare(name, 1);
-        cluster.start(0, &cluster.mutual());
+        cluster.start(0, &[]);
         cluster
     }
 
-    /// Flags for certificates on both sides of both kinds of connections, as kubeadm sets them.
-    fn mutual(&self) -> Vec<String> {
-        let ca = self.path("ca.crt");
-        let (certificate, key) = (&self.server.certificate, &self.server.key);
-        let mut flags = Vec::new();
+    /// Starts a member with certificates on both sides of both kinds of connections, as kubeadm sets
+    /// them. `flags` override those.
+    fn start(&mut self, at: usize, flags: &[&str]) {
+        let mut command = self.members.command(at);
         for side in ["", "peer-"] {
-            flags.push(format!("--{side}cert-file={}", certificate.display()));
-            flags.push(format!("--{side}key-file={}", key.display()));
-            flags.push(format!("--{side}trusted-ca-file={ca}"));
-            flags.push(format!("--{side}client-cert-auth=true"));
+            command.arg(format!("--{side}cert-file={}", self.server.certificate.display()));
+            command.arg(format!("--{side}key-file={}", self.server.key.display()));
+            command.arg(format!("--{side}trusted-ca-file={}", self.members.path("ca.crt")));
+            command.arg(format!("--{side}client-cert-auth=true"));
         }
-        flags
+        self.members.start_as(at, command.args(flags));
+    }
+
+    /// Writes a list that revokes this serial number. Returns its path.
+    fn revoke(&self, serial: u64) -> String {
+        let list = self.members.path("revoked.crl");
+        fs::write(&list, self.authority.revoke(serial)).expect("is written");
+        list
     }
 
     /// A certificate with this serial number, for a client or a member.
@@ -79,23 +86,13 @@ impl Secured {
         Issued { certificate: path("crt"), key: path("key") }
     }
 
-    fn path(&self, name: &str) -> String {
-        self.members.layout.dir.join(name).display().to_string()
-    }
-
-    fn start(&mut self, at: usize, flags: &[String]) {
-        let mut command = self.members.command(at);
-        self.members.start_as(at, command.args(flags));
-    }
-
     fn url(&self, at: usize) -> String {
         self.members.client_url(at)
     }
 
     /// Runs `holdfast ctl` with these TLS flags. Returns whether it succeeded, and its output.
     fn ctl_as(&self, at: usize, tls: &[String], args: &[&str]) -> (bool, String) {
-        let tls = Vec::from_iter(tls.iter().map(String::as_str));
-        run("ctl", &[args, &["--endpoints", &self.url(at)], &tls].concat())
+        ctl_at(&self.url(at), &[args, &strs(tls)].concat())
     }
 
     fn usual(&self) -> Vec<String> {
@@ -106,7 +103,7 @@ impl Secured {
     fn shown(&self, ca: &str, client: &Issued) -> Vec<String> {
         let (certificate, key) = (client.certificate.display(), client.key.display());
         vec![
-            format!("--cacert={}", self.path(ca)),
+            format!("--cacert={}", self.members.path(ca)),
             format!("--cert={certificate}"),
             format!("--key={key}"),
         ]
@@ -114,8 +111,7 @@ impl Secured {
 
     /// Runs `holdfast ctl` with the usual certificate until it succeeds. Returns its output.
     fn ctl(&self, at: usize, args: &[&str]) -> String {
-        let tls = self.usual();
-        blocking_poll(&format!("{args:?} succeeds"), || self.ctl_as(at, &tls, args))
+        blocking_poll(&format!("{args:?} succeeds"), || self.ctl_as(at, &self.usual(), args))
     }
 }
 
@@ -123,12 +119,11 @@ impl Secured {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn three_members_go_on_over_tls_when_one_is_killed() {
     let mut cluster = Secured::prepare("tls-three", 3);
-    let flags = cluster.mutual();
-    (0..3).for_each(|at| cluster.start(at, &flags));
+    (0..3).for_each(|at| cluster.start(at, &[]));
     assert_eq!(cluster.ctl(0, &["put", "a", "1"]), "OK\n");
     cluster.members.kill(2);
     assert_eq!(cluster.ctl(1, &["put", "a", "2"]), "OK\n");
-    cluster.start(2, &flags);
+    cluster.start(2, &[]);
     assert_eq!(cluster.ctl(2, &["get", "a"]), "a\n2\n");
     let said = cluster.members.says(0, "serving client traffic securely").await;
     assert!(!said.contains("insecurely"), "{said}");
@@ -138,19 +133,14 @@ async fn three_members_go_on_over_tls_when_one_is_killed() {
 #[tokio::test]
 async fn a_member_whose_name_is_not_allowed_logs_the_alert() {
     let mut cluster = Secured::prepare("tls-allowed", 2);
-    let flags = cluster.mutual();
-    cluster.start(0, &[&flags[..], &["--peer-cert-allowed-cn=other".to_owned()]].concat());
-    cluster.start(1, &flags);
+    cluster.start(0, &["--peer-cert-allowed-cn=other"]);
+    cluster.start(1, &[]);
     cluster.members.says(0, "client certificate authentication failed").await;
     cluster.members.says(1, r#""error":"remote error: tls: bad certificate""#).await;
     cluster.members.says(1, "no TLS: remote error: tls: bad certificate").await;
-    cluster.members.kill(1);
-    fs::remove_dir_all(cluster.members.layout.data_dir(1)).expect("it is removed");
-    cluster.start(1, &[&flags[..], &["--initial-cluster-state=existing".to_owned()]].concat());
-    has_all(
-        &cluster.members.ends(1, 1),
-        &["cannot fetch cluster info", "refused this member's certificate"],
-    );
+    cluster.members.lose_data(1);
+    cluster.start(1, &["--initial-cluster-state=existing"]);
+    cluster.members.ends(1, 1, &["cannot fetch cluster info", "refused this member's certificate"]);
 }
 
 #[tokio::test]
@@ -160,27 +150,24 @@ async fn a_proxy_shows_the_certificate_that_its_files_hold_now() {
     let dir = cluster.members.layout.dir.clone();
     let mut proxy = Proxy::prepare("tls-proxy-front");
     let (mut flags, mut last) = (vec![format!("--endpoints={}", cluster.url(0))], None);
+    let trusted = format!("--trusted-ca-file={}", cluster.members.path("clients.crt"));
     for serial in ["first", "second"] {
         let authority = Authority::new(serial);
         authority.write(&dir.join("clients.crt"));
         // Members demand that a proxy's certificate has no common name.
         let shown = authority.issue(&dir, "", &[]);
-        let mut own = cluster.mutual();
-        own.push(format!("--trusted-ca-file={}", cluster.path("clients.crt")));
-        cluster.start(0, &own);
+        cluster.start(0, &[&trusted]);
         if serial == "first" {
             flags.extend(cluster.shown("ca.crt", &shown));
-            let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-            proxy.start("grpc-proxy", &flags, None);
+            proxy.start("grpc-proxy", &strs(&flags), None);
         }
         proxy.kv().await.put(put("a", serial)).await.expect("it is let in");
-        last = Some((authority, own));
+        last = Some(authority);
     }
-    let (authority, own) = last.expect("there were two");
-    let (certificate, key) = authority.make("bob", &[], 2);
+    let (certificate, key) = last.expect("there were two").make("bob", &[], 2);
     fs::write(dir.join(".crt"), certificate).expect("is written");
     fs::write(dir.join(".key"), key).expect("is written");
-    cluster.start(0, &own);
+    cluster.start(0, &[&trusted]);
     proxy.kv().await.put(put("a", "third")).await.expect("it shows the second one again");
     proxy.cluster.says(0, "it has the common name bob").await;
 }
@@ -210,12 +197,9 @@ fn a_mirror_has_certificates_of_its_own_for_the_destination() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_client_without_a_valid_certificate_is_refused_and_logged() {
     let mut cluster = Secured::prepare("tls-refused", 1);
-    let crl = cluster.path("revoked.crl");
-    fs::write(&crl, cluster.authority.revoke(77)).expect("is written");
-    let flags = [cluster.mutual(), vec![format!("--client-crl-file={crl}")]].concat();
-    cluster.start(0, &flags);
+    cluster.start(0, &[&format!("--client-crl-file={}", cluster.revoke(77))]);
     cluster.ctl(0, &["put", "a", "1"]);
-    let ca = format!("--cacert={}", cluster.path("ca.crt"));
+    let ca = format!("--cacert={}", cluster.members.path("ca.crt"));
     let dir = cluster.members.layout.dir.clone();
     let stranger = Authority::new("stranger").issue(&dir, "eve", &[]);
     let revoked = cluster.issue("mallory", 77);
@@ -224,8 +208,7 @@ async fn a_client_without_a_valid_certificate_is_refused_and_logged() {
         (cluster.shown("ca.crt", &stranger), "UnknownIssuer"),
         (cluster.shown("ca.crt", &revoked), "certificate serial 4d revoked"),
     ] {
-        let (well, said) = cluster.ctl_as(0, &shown, &["get", "a", "--command-timeout=1s"]);
-        assert!(!well, "{why}: {said}");
+        fails(cluster.ctl_as(0, &shown, &["get", "a", "--command-timeout=1s"]), "");
         let said = cluster.members.says(0, why).await;
         let line = said.lines().find(|line| line.contains(why)).unwrap_or_default();
         let parts =
@@ -239,10 +222,8 @@ async fn a_client_without_a_valid_certificate_is_refused_and_logged() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_revocation_closes_the_idle_connections_of_that_client_and_no_others() {
     let mut cluster = Secured::prepare("tls-revoked-client", 1);
-    let crl = cluster.path("revoked.crl");
-    fs::write(&crl, cluster.authority.revoke(9)).expect("is written");
-    let flags = [format!("--client-crl-file={crl}"), "--client-cert-auth=false".to_owned()];
-    cluster.start(0, &[cluster.mutual(), flags.to_vec()].concat());
+    let list = format!("--client-crl-file={}", cluster.revoke(9));
+    cluster.start(0, &[&list, "--client-cert-auth=false"]);
     cluster.ctl(0, &["put", "a", "1"]);
     let revoked = cluster.shown("ca.crt", &cluster.issue("mallory", 77));
     let mut watches = Vec::new();
@@ -260,7 +241,7 @@ async fn a_revocation_closes_the_idle_connections_of_that_client_and_no_others()
     }
     let usual = cluster.usual();
     let (mut kept, _) = Watching::open(cluster.channel(0, &usual).await, watch("a", 0)).await;
-    fs::write(&crl, cluster.authority.revoke(77)).expect("is written");
+    cluster.revoke(77);
     // A handshake makes the member read the list at once.
     cluster.ctl(0, &["get", "a"]);
     for mut watching in watches {
@@ -277,13 +258,11 @@ async fn a_revocation_closes_the_idle_connections_of_that_client_and_no_others()
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_revocation_closes_the_connections_to_and_from_that_member() {
     let mut cluster = Secured::prepare("tls-revoked-member", 2);
-    let crl = cluster.path("revoked.crl");
-    fs::write(&crl, cluster.authority.revoke(9)).expect("is written");
-    cluster.start(0, &[cluster.mutual(), vec![format!("--peer-crl-file={crl}")]].concat());
+    cluster.start(0, &[&format!("--peer-crl-file={}", cluster.revoke(9))]);
     cluster.server = cluster.issue("mallory", 77);
-    cluster.start(1, &cluster.mutual());
+    cluster.start(1, &[]);
     cluster.ctl(1, &["put", "a", "1"]);
-    fs::write(&crl, cluster.authority.revoke(77)).expect("is written");
+    cluster.revoke(77);
     // Even a failed handshake makes the member read the list at once.
     let peer_port = TcpStream::connect(("127.0.0.1", cluster.members.layout.ports[0].1));
     peer_port.expect("it listens").write_all(b"hello").expect("it reads");
@@ -316,7 +295,7 @@ async fn certificates_change_under_an_open_watch() {
     assert!(said.contains("those from before stay in use"), "{said}");
     fs::write(&cluster.server.key, key).expect("is written");
     let both = [&cluster.authority.certificate[..], &next.certificate].concat();
-    fs::write(cluster.path("ca.crt"), both).expect("is written");
+    fs::write(cluster.members.path("ca.crt"), both).expect("is written");
     let renewed = next.issue(&cluster.members.layout.dir, "renewed", &[]);
     let renewed = cluster.shown("next.crt", &renewed);
     let mut kv = KvClient::new(cluster.channel(0, &renewed).await);
@@ -349,18 +328,15 @@ async fn a_port_serves_tls_or_plain_text_as_its_urls_say() {
         assert!(read_to_end(&mut stream).starts_with(answer), "{}", String::from_utf8_lossy(bytes));
         cluster.members.wait_for_log(0, seen, log).await.expect("it is logged");
     }
-    let usual = cluster.usual();
-    let (head, page) = cluster.page(0, &usual, "/health").await;
-    assert!(
-        head.starts_with("HTTP/1.1 200") && page.contains("\"health\":\"true\""),
-        "{head}{page}"
-    );
+    let (head, page) = cluster.page(0, &cluster.usual(), "/health").await;
+    assert!(head.starts_with("HTTP/1.1 200"), "{head}{page}");
+    has_all(&page, &[r#""health":"true""#]);
     assert!(read_to_end(&mut slow).is_empty(), "it is closed, not left");
     assert_eq!(cluster.ctl(0, &["get", "a"]), "a\n1\n");
     // Both schemes on the same port.
     cluster.members.kill(0);
     let urls = format!("--listen-client-urls=http://127.0.0.1:{port},https://127.0.0.1:{port}");
-    cluster.start(0, &[cluster.mutual(), vec![urls]].concat());
+    cluster.start(0, &[&urls]);
     assert_eq!(cluster.ctl(0, &["get", "a"]), "a\n1\n");
     assert!(http_get(port, "/health").starts_with("HTTP/1.1 200"));
 }
@@ -382,16 +358,13 @@ async fn a_certificate_s_common_name_is_its_user() {
     let bob = cluster.authority.issue(&cluster.members.layout.dir, "bob", &[]);
     let bob = cluster.shown("ca.crt", &bob);
     assert_eq!(cluster.ctl_as(0, &bob, &["put", "a", "1"]), (true, "OK\n".to_owned()));
-    let (well, said) = cluster.ctl_as(0, &bob, &["get", "b"]);
-    assert!(!well && said.contains("etcdserver: permission denied"), "{said}");
+    fails(cluster.ctl_as(0, &bob, &["get", "b"]), DENIED);
     // As in etcd, a certificate without a name counts as a user without permissions, not as a
     // missing user.
     let nameless = cluster.authority.issue(&cluster.members.layout.dir, "", &[]);
     let nameless = cluster.shown("ca.crt", &nameless);
-    let (well, said) = cluster.ctl_as(0, &nameless, &["get", "a"]);
-    assert!(!well && said.contains("etcdserver: permission denied"), "{said}");
-    let (well, said) = cluster.ctl_as(0, &nameless, &["user", "list"]);
-    assert!(!well && said.contains("etcdserver: user name is empty"), "{said}");
+    fails(cluster.ctl_as(0, &nameless, &["get", "a"]), DENIED);
+    fails(cluster.ctl_as(0, &nameless, &["user", "list"]), NAMELESS);
     // The gateway ignores the user of a certificate, and says so.
     let usual = cluster.usual();
     let (head, page) = cluster.page(0, &usual, "/v3/kv/range").await;
@@ -411,10 +384,9 @@ async fn http_can_have_tls_where_grpc_has_none() {
         format!("--listen-client-urls=http://127.0.0.1:{grpc_port}"),
         format!("--listen-client-http-urls=https://127.0.0.1:{http_port}"),
     ];
-    cluster.start(0, &[cluster.mutual(), urls.to_vec()].concat());
+    cluster.start(0, &strs(&urls));
     cluster.members.says(0, &format!("127.0.0.1:{http_port}")).await;
-    let shown = cluster.usual();
-    let (head, _) = http.page(0, &shown, "/version").await;
+    let (head, _) = http.page(0, &cluster.usual(), "/version").await;
     assert!(head.starts_with("HTTP/1.1 200"), "{head}");
     let mut plain = TcpStream::connect(("127.0.0.1", http_port)).expect("it listens");
     plain.write_all(b"GET /version HTTP/1.1\r\nHost: x\r\n\r\n").expect("it reads");
@@ -426,14 +398,14 @@ async fn http_can_have_tls_where_grpc_has_none() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn members_make_certificates_of_their_own() {
     let mut cluster = Secured::prepare("tls-auto", 2);
-    let flags = ["--auto-tls", "--peer-auto-tls"].map(str::to_owned);
-    (0..2).for_each(|at| cluster.start(at, &flags));
+    let flags = ["--auto-tls", "--peer-auto-tls"];
+    (0..2).for_each(|at| cluster.members.start_with(at, &flags));
     let anybody = ["--insecure-skip-tls-verify".to_owned()];
     blocking_poll("it is put", || cluster.ctl_as(0, &anybody, &["put", "a", "1"]));
     let made = cluster.members.layout.data_dir(0).join("fixtures/peer/cert.pem");
     let before = fs::read(&made).expect("it is where etcd has it");
     cluster.members.kill(0);
-    cluster.start(0, &flags);
+    cluster.members.start_with(0, &flags);
     let get = async || cluster.ctl_as(0, &anybody, &["get", "a"]);
     poll("it is read", get, |(well, said)| *well && said == "a\n1\n").await;
     assert_eq!(fs::read(&made).expect("it is still there"), before);

@@ -1,19 +1,18 @@
 //! Tests of users, roles, tokens and permissions through gRPC, with real processes.
 
-use holdfast_client::client::Queue;
 use holdfast_etcd_peer::report::{Addition, Question};
 use holdfast_net::proto::stub::Raw;
 use pb::{AuthClient, KvClient, LeaseClient, MaintenanceClient, WatchClient};
 use prost::Message;
 use tonic::codegen::tokio_stream::{self, Stream, StreamExt};
-use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-use crate::api::streams::{create, watch};
+use crate::api::streams::{Renewing, create, watch};
 use crate::proto::{authpb, etcdserverpb as pb};
 use crate::rig::{
-    Cluster, Server, ctl, free_port, get, has_all, http_get, poll, put, refused, run,
+    Cluster, READY, Server, ctl, ctl_at, ctl_lines, fails, free_port, get, http_get, next_message,
+    offset_of, poll, put, refused,
 };
 
 /// The cheapest password hashes.
@@ -22,11 +21,18 @@ const CHEAP: &[&str] = &["--bcrypt-cost=4"];
 pub(super) const DENIED: &str = "etcdserver: permission denied";
 pub(super) const NAMELESS: &str = "etcdserver: user name is empty";
 
+/// A request with a token. An empty token is left out.
 pub(crate) fn with<T>(token: &str, request: T) -> Request<T> {
     let mut request = Request::new(request);
-    let token = token.parse::<MetadataValue<_>>().expect("tokens are text");
-    request.metadata_mut().insert("authorization", token);
+    if !token.is_empty() {
+        request.metadata_mut().insert("authorization", token.parse().expect("tokens are text"));
+    }
     request
+}
+
+/// Runs `holdfast ctl` with the words of each line, as the root of [`populate`].
+pub(crate) fn as_root(server: &Server, lines: &[&str]) {
+    lines.iter().for_each(|line| ctl_lines(server, &[&format!("--user=root:r {line}")]));
 }
 
 async fn add_user(auth: &mut AuthClient, name: &str, password: &str) -> Result<(), Status> {
@@ -51,14 +57,6 @@ pub(crate) async fn log_in(
     Ok(answer.into_inner().token)
 }
 
-fn read_write(key: &str, range_end: &str) -> authpb::Permission {
-    authpb::Permission {
-        perm_type: authpb::permission::Type::Readwrite.into(),
-        key: key.to_owned().into(),
-        range_end: range_end.to_owned().into(),
-    }
-}
-
 /// Adds root with the password "r", and bob with "b", who may read and write `[a, c)`. Then enables
 /// authentication.
 pub(crate) async fn populate(channel: &Channel) {
@@ -68,11 +66,20 @@ pub(crate) async fn populate(channel: &Channel) {
     }
     grant_role(&mut auth, "root", "root").await.expect("is granted");
     auth.role_add(pb::AuthRoleAddRequest { name: "ab".into() }).await.expect("is added");
-    let (name, perm) = ("ab".to_owned(), Some(read_write("a", "c")));
-    let grant = pb::AuthRoleGrantPermissionRequest { name, perm };
+    let perm_type = authpb::permission::Type::Readwrite.into();
+    let perm = authpb::Permission { perm_type, key: "a".into(), range_end: "c".into() };
+    let grant = pb::AuthRoleGrantPermissionRequest { name: "ab".into(), perm: Some(perm) };
     auth.role_grant_permission(grant).await.expect("is granted");
     grant_role(&mut auth, "bob", "ab").await.expect("is granted");
     auth.auth_enable(pb::AuthEnableRequest {}).await.expect("is enabled");
+}
+
+/// Starts a member with the users of [`populate`], and connects to it.
+pub(crate) async fn populated(name: &str, flags: &[&str]) -> (Server, Channel) {
+    let server = Server::start(name, &[CHEAP, flags].concat()).await;
+    let channel = server.channel().await;
+    populate(&channel).await;
+    (server, channel)
 }
 
 #[tokio::test]
@@ -103,18 +110,14 @@ async fn a_login_is_needed_and_permissions_are_checked() {
     let mut maintenance = MaintenanceClient::new(channel.clone());
     maintenance.status(with(&bob, pb::StatusRequest {})).await.expect("anybody who says who");
     refused(maintenance.status(pb::StatusRequest {}).await, Code::InvalidArgument, NAMELESS);
-    let port = server.layout.ports[0].0;
-    assert!(http_get(port, "/health").contains(r#""health":"true""#), "health asks as root");
+    assert!(server.page("/health").contains(r#""health":"true""#), "health asks as root");
 
     // A change of a role takes effect at once, and simple tokens stay valid.
     let root = log_in(&channel, "root", "r").await.expect("the right password");
     let mut auth = AuthClient::new(channel.clone());
     let revoke = pb::AuthUserRevokeRoleRequest { name: "bob".into(), role: "ab".into() };
-    refused(
-        auth.user_revoke_role(with(&bob, revoke.clone())).await,
-        Code::PermissionDenied,
-        DENIED,
-    );
+    let by_bob = auth.user_revoke_role(with(&bob, revoke.clone())).await;
+    refused(by_bob, Code::PermissionDenied, DENIED);
     auth.user_revoke_role(with(&root, revoke)).await.expect("root may");
     refused(kv.range(with(&bob, get("a"))).await, Code::PermissionDenied, DENIED);
     let status = auth.auth_status(pb::AuthStatusRequest {}).await.expect("is open").into_inner();
@@ -130,7 +133,7 @@ async fn with_authentication_on_metrics_show_keys_only_to_operators() {
     let spare = free_port();
     let flag = format!("--listen-metrics-urls=http://127.0.0.1:{spare}");
     let server = Server::start("usage", &[CHEAP[0], "--metrics-key-names", &flag]).await;
-    let clients = server.layout.ports[0].0;
+    let clients = server.port();
     server.kv().await.put(put("/secret/plans/1", "x")).await.expect("is put");
     let names_keys = |port| http_get(port, "/metrics").contains("secret");
     assert!(names_keys(clients) && names_keys(spare));
@@ -141,9 +144,7 @@ async fn with_authentication_on_metrics_show_keys_only_to_operators() {
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn only_root_gets_the_report_of_a_take_over() {
-    let server = Server::start("users-report", CHEAP).await;
-    let channel = server.channel().await;
-    populate(&channel).await;
+    let (server, channel) = populated("users-report", &[]).await;
     for (name, password, has_report) in [("root", "r", true), ("bob", "b", false)] {
         let token = log_in(&channel, name, password).await.expect("the right password");
         let question = with(&token, Question { wants_report: true }.encode_to_vec().into());
@@ -158,27 +159,23 @@ async fn only_root_gets_the_report_of_a_take_over() {
     for (user, command) in
         [("--user=bob:b", "status"), ("--user=bob:b", "next"), ("--user=", "status")]
     {
-        let (is_done, said) =
-            run("ctl", &["--endpoints", &server.layout.client_url(0), user, "takeover", command]);
-        assert!(!is_done, "{said}");
-        has_all(&said, &["takeover needs a user with the role root"]);
+        let ran = ctl_at(&server.client_url(0), &[user, "takeover", command]);
+        fails(ran, "takeover needs a user with the role root");
     }
 }
 
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_stream_has_the_permissions_of_the_user_who_opened_it() {
-    let server = Server::start("users_streams", CHEAP).await;
-    let channel = server.channel().await;
-    populate(&channel).await;
+    let (server, channel) = populated("users_streams", &[]).await;
     let bob = log_in(&channel, "bob", "b").await.expect("the right password");
     let root = log_in(&channel, "root", "r").await.expect("the right password");
     let requests = tokio_stream_of(vec![create(watch("a", 0)), create(watch("z", 0))]);
     let told = WatchClient::new(channel.clone()).watch(with(&bob, requests)).await;
     let mut told = told.expect("opens").into_inner();
-    let first = told.message().await.expect("goes on").expect("says something");
+    let first = next_message(&mut told).await;
     assert!(first.created && !first.canceled, "{first:?}");
-    let second = told.message().await.expect("goes on").expect("says something");
+    let second = next_message(&mut told).await;
     assert!(second.created && second.canceled && second.watch_id == -1, "{second:?}");
     let reason = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
     assert_eq!(second.cancel_reason, reason);
@@ -189,12 +186,11 @@ async fn a_stream_has_the_permissions_of_the_user_who_opened_it() {
     let mut kv = server.kv().await;
     let attached = |key: &str| pb::PutRequest { lease: 7, ..put(key, "1") };
     kv.put(with(&bob, attached("a"))).await.expect("bob may");
-    let renew = || tokio_stream_of(vec![pb::LeaseKeepAliveRequest { id: 7 }]);
-    let mut renewed =
-        lease.lease_keep_alive(with(&bob, renew())).await.expect("opens").into_inner();
-    assert_eq!(renewed.message().await.expect("goes on").expect("says something").ttl, 60);
+    let mut renewed = Renewing::open(&channel, &bob, 7).await;
+    assert_eq!(renewed.next().await, (7, 60));
     kv.put(with(&root, attached("z"))).await.expect("root may");
-    let answer = lease.lease_keep_alive(with(&bob, renew())).await;
+    let renewal = tokio_stream_of(vec![pb::LeaseKeepAliveRequest { id: 7 }]);
+    let answer = lease.lease_keep_alive(with(&bob, renewal)).await;
     let refusal = match answer {
         Ok(stream) => stream.into_inner().message().await.map(drop),
         Err(status) => Err(status),
@@ -204,7 +200,7 @@ async fn a_stream_has_the_permissions_of_the_user_who_opened_it() {
     let renewals = [404, 7, 405].map(|id| pb::LeaseKeepAliveRequest { id });
     let both = lease.lease_keep_alive(with(&bob, tokio_stream_of(renewals.to_vec()))).await;
     let mut both = both.expect("opens").into_inner();
-    let first = both.message().await.expect("goes on").expect("says something");
+    let first = next_message(&mut both).await;
     assert_eq!((first.id, first.ttl), (404, 0));
     refused(both.message().await, Code::PermissionDenied, DENIED);
     let revoke = pb::LeaseRevokeRequest { id: 7 };
@@ -224,7 +220,7 @@ async fn a_token_is_valid_on_every_member_until_that_member_restarts() {
     cluster.start_missing();
     let mut channels = Vec::new();
     for at in 0..3 {
-        cluster.says(at, "ready to serve client requests").await;
+        cluster.says(at, READY).await;
         channels.push(cluster.channel(at).await);
     }
     populate(&channels[0]).await;
@@ -259,9 +255,7 @@ async fn a_token_is_valid_on_every_member_until_that_member_restarts() {
 async fn signed_tokens_become_invalid_when_users_change() {
     let key = concat!(env!("CARGO_MANIFEST_DIR"), "/member/src/auth/jwt/testdata/p256.pem");
     let flag = format!("--auth-token=jwt,sign-method=ES256,priv-key={key},ttl=1h");
-    let server = Server::start("users_jwt", &[&flag, "--bcrypt-cost=4"]).await;
-    let channel = server.channel().await;
-    populate(&channel).await;
+    let (server, channel) = populated("users_jwt", &[&flag]).await;
     let mut kv = server.kv().await;
     let bob = log_in(&channel, "bob", "b").await.expect("the right password");
     assert_eq!(bob.split('.').count(), 3, "{bob}");
@@ -277,14 +271,10 @@ async fn signed_tokens_become_invalid_when_users_change() {
     refused(kv.put(with(&bob, put("a", "1"))).await, Code::InvalidArgument, old);
     refused(kv.range(with(&bob, get("a"))).await, Code::InvalidArgument, old);
     // An outdated token may renew a missing lease. That must not let it renew a real one.
-    let (renewals, queue) = tokio::sync::mpsc::channel(1);
-    let renew = |id| renewals.try_send(pb::LeaseKeepAliveRequest { id }).expect("there is room");
-    renew(8);
-    let answers = leases.lease_keep_alive(with(&bob, Queue(queue))).await;
-    let mut answers = answers.expect("opens").into_inner();
-    answers.message().await.expect("the lease is missing");
-    renew(7);
-    refused(answers.message().await, Code::InvalidArgument, old);
+    let mut renewing = Renewing::open(&channel, &bob, 8).await;
+    renewing.next().await;
+    renewing.renew(7);
+    refused(renewing.answers.message().await, Code::InvalidArgument, old);
     let bob = log_in(&channel, "bob", "b").await.expect("the right password");
     kv.range(with(&bob, get("a"))).await.expect("bob may");
     let mut damaged = bob.into_bytes();
@@ -316,13 +306,11 @@ async fn no_password_or_token_is_logged_and_no_password_is_stored() {
     server.kill();
     let log: Vec<u8> =
         server.segments().iter().flat_map(|file| std::fs::read(file).expect("is read")).collect();
-    let has =
-        |bytes: &[u8], text: &str| bytes.windows(text.len()).any(|part| part == text.as_bytes());
     for secret in ["horse-battery", &token] {
-        assert!(!has(said.as_bytes(), secret), "the member's log has {secret:?}");
+        assert!(!said.contains(secret), "the member's log has {secret:?}");
     }
-    assert!(!has(&log, "horse-battery"), "the write-ahead log has the password");
-    assert!(has(&log, "$2a$04$"), "it has its hash");
+    assert!(offset_of(&log, "horse-battery").is_none(), "the write-ahead log has the password");
+    assert!(offset_of(&log, "$2a$04$").is_some(), "it has its hash");
     // Users survive a restart of the process.
     server.launch();
     let channel = server.cluster.channel(0).await;

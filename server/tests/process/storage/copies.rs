@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::member_folder::{files, text};
+use super::member_folder::files;
 use crate::proto::etcdserverpb::KvClient;
-use crate::rig::{Cluster, Server, has_all, put, range, read, revision, run, util, util_fails};
+use crate::rig::{
+    Cluster, Server, has_all, put, put_all, range, read, revision, run, text, util, util_fails,
+};
 
 type Backup = BTreeMap<PathBuf, Vec<u8>>;
 
@@ -16,9 +18,14 @@ const ACCEPT: &str = "--accept-copy=";
 const RAISED: i64 = 1_000_000_000;
 
 async fn write(kv: &mut KvClient, keys: std::ops::Range<u32>) {
-    for nth in keys {
-        kv.put(put(&format!("key-{nth:03}"), "value")).await.expect("is put");
-    }
+    put_all(kv, keys.map(|nth| put(&format!("key-{nth:03}"), "value"))).await;
+}
+
+/// Starts a member, and writes this many keys.
+async fn with_keys(name: &str, flags: &[&str], count: u32) -> Server {
+    let server = Server::start(name, flags).await;
+    write(&mut server.kv().await, 0..count).await;
+    server
 }
 
 async fn count(kv: KvClient) -> i64 {
@@ -55,8 +62,7 @@ fn add_witness(backup: &mut Backup, member: &Path) {
 
 /// A member with 20 keys, and a copy whose segments have 10 keys but whose `wal/end` covers all 20.
 async fn copied_while_running(name: &str) -> (Server, Backup) {
-    let mut server = Server::start(name, &[]).await;
-    write(&mut server.kv().await, 0..10).await;
+    let mut server = with_keys(name, &[], 10).await;
     let mut backup = files(&server.layout.member_dir(0));
     write(&mut server.kv().await, 10..20).await;
     // A start writes the file `wal/end`.
@@ -76,9 +82,8 @@ async fn the_copy_of_a_running_member_starts_above_the_revisions_of_its_original
     unpack(&backup, false);
     let data_dir = text(&server.layout.data_dir(0));
     has_all(&util(&["check", &data_dir]), &["damaged places: 0", "from a copy"]);
-    let into = text(&server.layout.dir.join("restored"));
-    let (_, said) = run("util", &["snapshot", "restore", &data_dir, "--data-dir", &into]);
-    has_all(&said, &["revision 11"]);
+    let restore = ["snapshot", "restore", &data_dir, "--data-dir", &server.path("restored")];
+    has_all(&run("util", &restore).1, &["revision 11"]);
     server.restart().await;
     assert_eq!(count(server.kv().await).await, 10);
     let raised = revision(&server);
@@ -92,13 +97,8 @@ async fn the_copy_of_a_running_member_starts_above_the_revisions_of_its_original
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_whole_copy_keeps_its_revisions_only_if_it_was_stopped_and_is_not_forced() {
     for (is_stopped, is_forced) in [(true, false), (true, true), (false, false)] {
-        let mut server = Server::start("copy-whole", &[]).await;
-        write(&mut server.kv().await, 0..10).await;
-        if is_stopped {
-            server.stop().await
-        } else {
-            server.kill()
-        }
+        let mut server = with_keys("copy-whole", &[], 10).await;
+        server.end(!is_stopped).await;
         unpack(&files(&server.layout.member_dir(0)), false);
         server.layout.flags.extend(is_forced.then(|| "--force-new-cluster".to_owned()));
         server.restart().await;
@@ -112,11 +112,11 @@ async fn a_whole_copy_keeps_its_revisions_only_if_it_was_stopped_and_is_not_forc
 async fn a_log_that_lost_its_end_in_place_starts_only_with_the_operators_flag() {
     let (mut server, backup) = copied_while_running("copy-consent").await;
     unpack(&backup, true);
-    let said = server.refuses();
-    has_all(&said, &["the disk has lost a part of the log", "a copy of a running member"]);
+    let said =
+        server.refuses(&["the disk has lost a part of the log", "a copy of a running member"]);
     let flag = &said[said.find(ACCEPT).expect("it names the flag")..][..ACCEPT.len() + 8];
     server.layout.flags.push(format!("{ACCEPT}00000000"));
-    has_all(&server.refuses(), &[flag]);
+    server.refuses(&[flag]);
     server.layout.flags.push(flag.to_owned());
     server.restart().await;
     assert_eq!(count(server.kv().await).await, 10);
@@ -125,22 +125,17 @@ async fn a_log_that_lost_its_end_in_place_starts_only_with_the_operators_flag() 
     write(&mut server.kv().await, 10..12).await;
     server.kill();
     server.segments().iter().for_each(|file| fs::remove_file(file).expect("is removed"));
-    has_all(&server.refuses(), &["the disk has lost a part of the log"]);
+    server.refuses(&["the disk has lost a part of the log"]);
 }
 
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_backup_unpacked_over_newer_files_starts_and_sets_those_files_aside() {
     for is_in_place in [false, true] {
-        let mut server = Server::start("copy-unpacked", &["--snapshot-count=5"]).await;
-        write(&mut server.kv().await, 0..10).await;
+        let mut server = with_keys("copy-unpacked", &["--snapshot-count=5"], 10).await;
         let member = server.layout.member_dir(0);
         // kubeadm copies a running member, and puts the copy back in place.
-        if is_in_place {
-            server.kill()
-        } else {
-            server.stop().await
-        }
+        server.end(is_in_place).await;
         let backup = files(&member);
         server.restart().await;
         write(&mut server.kv().await, 10..40).await;
@@ -159,7 +154,7 @@ async fn a_backup_unpacked_over_newer_files_starts_and_sets_those_files_aside() 
         }
         let said = server.says("leftover.").await;
         let aside = member.join(&said[said.find("leftover.").expect("it is named")..][..17]);
-        let output = text(&server.layout.dir.join("later.db"));
+        let output = server.path("later.db");
         let salvage = ["salvage", &text(&aside), "--output", &output, "--without-auth"];
         has_all(&run("util", &salvage).1, &["40 keys"]);
     }
@@ -168,19 +163,17 @@ async fn a_backup_unpacked_over_newer_files_starts_and_sets_those_files_aside() 
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn the_copy_of_a_stopped_member_that_lacks_a_segment_is_refused() {
-    let mut server = Server::start("copy-stopped", &[]).await;
-    write(&mut server.kv().await, 0..10).await;
+    let mut server = with_keys("copy-stopped", &[], 10).await;
     server.stop().await;
     unpack(&files(&server.layout.member_dir(0)), false);
     server.segments().iter().for_each(|file| fs::remove_file(file).expect("is removed"));
-    has_all(&server.refuses(), &["cannot recover the log"]);
+    server.refuses(&["cannot recover the log"]);
 }
 
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_copy_does_not_hide_a_gap_in_the_log() {
-    let mut server = Server::start("copy-gap", &[]).await;
-    write(&mut server.kv().await, 0..150).await;
+    let mut server = with_keys("copy-gap", &[], 150).await;
     server.kill();
     let (whole, data_dir) = (files(&server.layout.member_dir(0)), text(&server.layout.data_dir(0)));
     // The segment's batch directory lists the batch of the first key, but not that of the second.
@@ -195,7 +188,7 @@ async fn a_copy_does_not_hide_a_gap_in_the_log() {
         util_fails(&["check", &data_dir], outcome);
     }
     fs::remove_file(&server.segments()[0]).expect("is removed");
-    has_all(&server.refuses(), &["cannot recover the log", ACCEPT]);
+    server.refuses(&["cannot recover the log", ACCEPT]);
 }
 
 #[tokio::test]
@@ -243,8 +236,7 @@ async fn three_copies_of_running_members_elect_a_leader_that_raises_the_revision
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_whose_log_was_deleted_saves_its_state_when_it_is_stopped() {
-    let mut server = Server::start("copy-deleted-log", &[]).await;
-    write(&mut server.kv().await, 0..10).await;
+    let mut server = with_keys("copy-deleted-log", &[], 10).await;
     for path in files(&server.layout.member_dir(0).join("wal")).keys() {
         fs::remove_file(path).expect("is removed");
     }

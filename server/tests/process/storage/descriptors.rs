@@ -8,7 +8,7 @@ use std::time::Duration;
 use pb::KvClient;
 
 use crate::proto::etcdserverpb as pb;
-use crate::rig::{Cluster, free_port, has_all, put, put_patiently, range, read};
+use crate::rig::{Cluster, free_port, put, put_patiently, range, read};
 
 /// Starts a member whose hard limit of open files is `limit`.
 fn start_limited(cluster: &mut Cluster, at: usize, limit: u32, flags: &[&str]) {
@@ -27,7 +27,7 @@ fn flood(port: u16) -> Vec<TcpStream> {
 async fn a_limit_that_is_too_low_is_refused_with_the_number_that_suffices() {
     let mut cluster = Cluster::with_flags("limit-low", 1, &["--edge-threads=0"]);
     start_limited(&mut cluster, 0, 40, &[]);
-    has_all(&cluster.ends(0, 1), &["may have 40 open files", "needs at least 55", "ulimit -n"]);
+    cluster.ends(0, 1, &["may have 40 open files", "needs at least 55", "ulimit -n"]);
     assert!(!cluster.layout.data_dir(0).exists());
     start_limited(&mut cluster, 0, 55, &[]);
     cluster.wait_until_ready().await.expect("it starts");
@@ -63,9 +63,7 @@ async fn floods_of_connections_stop_neither_the_disk_nor_a_peer() {
     let said = cluster.says(0, "saved snapshot").await;
     let warnings = said.matches("refusing new connections").count();
     assert!((3..=6).contains(&warnings), "{said}");
-    assert!(
-        !said.contains("Too many open files") && !said.contains("no file descriptor"),
-        "{said}"
-    );
+    assert!(!said.contains("Too many open files"), "{said}");
+    assert!(!said.contains("no file descriptor"), "{said}");
     cluster.check_alive().expect("no member ends");
 }

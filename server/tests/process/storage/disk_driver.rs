@@ -3,7 +3,7 @@
 
 use holdfast_storage::test_aids::skipped;
 
-use crate::rig::{Server, get, put};
+use crate::rig::{Server, get, put, read};
 
 fn choose(server: &mut Server, driver: &str) {
     server.layout.flags = vec![format!("--disk-driver={driver}")];
@@ -25,19 +25,15 @@ async fn each_driver_goes_on_where_the_other_stopped() {
         if said.contains("io_uring is not to be had") {
             skipped(format!("round {round}, with io_uring: {said}"));
         }
-        let mut kv = server.kv().await;
-        for key in 0..30 {
-            kv.put(put(&format!("{round}-{key}"), "v")).await.expect("is written");
-        }
+        server.put_all((0..30).map(|key| put(&format!("{round}-{key}"), "v"))).await;
         server.kill();
         drop(std::fs::remove_file(server.layout.log(0)));
     }
     server.restart().await;
-    let mut kv = server.kv().await;
+    let kv = server.kv().await;
     for round in 0..rounds.len() {
-        for key in 0..30 {
-            let answer = kv.range(get(&format!("{round}-{key}"))).await.expect("is read");
-            assert_eq!(answer.into_inner().count, 1, "{round}-{key} was acknowledged");
+        for key in (0..30).map(|key| format!("{round}-{key}")) {
+            assert_eq!(read(&kv, get(&key)).await.count, 1, "{key} was acknowledged");
         }
     }
 }
@@ -51,8 +47,7 @@ async fn without_a_working_io_uring_the_thread_pool_is_used() {
     let in_the_way = server.layout.member_dir(0).join("probe");
     std::fs::write(&in_the_way, "").expect("is written");
     choose(&mut server, "io_uring");
-    let said = server.refuses();
-    assert!(said.contains("cannot start the disk driver") && said.contains("choose auto or pool"));
+    server.refuses(&["cannot start the disk driver", "choose auto or pool"]);
     choose(&mut server, "auto");
     server.restart().await;
     let said = line(&server.says("disk driver").await);

@@ -12,7 +12,7 @@ use super::repair::{Damage, inflict, place};
 use crate::api::streams;
 use crate::proto::etcdserverpb as pb;
 use crate::proto::stub::Streaming;
-use crate::rig::{Cluster, get, has_all, http_get, next_message, put};
+use crate::rig::{Cluster, get, has_all, http_get, next_message, offset_of, put, put_all};
 use crate::security::users::tokio_stream_of;
 
 /// The first put has the revision 2.
@@ -24,16 +24,13 @@ async fn with_damaged_value(name: &str, size: usize) -> Cluster {
     // One checkpoint has most keys, in one file.
     cluster.layout.flags.push("--snapshot-count=50".into());
     let mut kv = KvClient::new(cluster.run_missing().await.remove(0));
-    for number in 0..KEYS {
-        let key = format!("key-{number}");
-        kv.put(put(&key, &key.repeat(200))).await.expect("it is put");
-    }
+    let keys = (0..KEYS).map(|number| format!("key-{number}"));
+    put_all(&mut kv, keys.map(|key| put(&key, &key.repeat(200)))).await;
     cluster.says(0, "saved snapshot").await;
     cluster.kill(0);
     let (file, _) = place(&cluster.layout.member_dir(0), ".values", b"").expect("it has values");
     inflict(&file, 100, Damage::Bit);
-    cluster.start(0);
-    cluster.wait_until_ready().await.expect("it starts");
+    cluster.run_missing().await;
     cluster
 }
 
@@ -85,8 +82,7 @@ async fn backups_hashes_and_watches_wait_for_the_repair() {
     hash_of_all.expect("it waits");
     for backup in backups {
         let file = backup.await.expect("it does not panic").expect("it waits");
-        let value = "key-0".repeat(200);
-        assert!(file.windows(value.len()).any(|window| window == value.as_bytes()));
+        assert!(offset_of(&file, "key-0".repeat(200)).is_some());
     }
     let mut revisions = Vec::new();
     while revisions.len() < KEYS as usize {
@@ -138,9 +134,7 @@ async fn a_member_without_its_key_index_answers_probes_and_lets_calls_wait() {
     cluster.channel(0).await;
     probes("it has no leader");
     let mut kv = KvClient::new(cluster.run_missing().await.remove(0));
-    for _ in 0..20 {
-        kv.put(put("key", "value")).await.expect("it is put");
-    }
+    put_all(&mut kv, vec![put("key", "value"); 20]).await;
     cluster.says(0, "saved snapshot").await;
     cluster.kill_together(&[0, 1, 2]);
     while let Some((file, _)) = place(&cluster.layout.member_dir(0), ".pages", b"") {

@@ -2,8 +2,7 @@
 //! or it starts and reports what it had to cut off. It never cuts off acknowledged
 //! writes.
 
-use std::fs::{self, File};
-use std::os::unix::fs::FileExt;
+use std::fs;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -11,7 +10,8 @@ use std::time::Duration;
 use holdfast_jepsen::harness::Signal;
 use holdfast_storage::disk::rename_file;
 
-use crate::rig::{Cluster, Server, get, has_all, put, range};
+use super::repair::{Damage, inflict};
+use crate::rig::{Cluster, Server, get, has_all, offset_of, put, range};
 
 /// The size of a block of the log. Batches begin at its multiples.
 const BLOCK: usize = 4096;
@@ -23,21 +23,10 @@ const BATCH: &[u8] = b"HFWB";
 /// proves the earlier ones durable).
 async fn killed(name: &str) -> Server {
     let mut server = Server::start(name, &[]).await;
-    let mut kv = server.kv().await;
-    for number in 0..40 {
-        kv.put(put(&format!("key-{number:02}"), "value")).await.expect("is put");
-    }
+    server.put_all((0..40).map(|number| put(&format!("key-{number:02}"), "value"))).await;
     tokio::time::sleep(Duration::from_millis(1_200)).await;
     server.kill();
     server
-}
-
-fn flip(file: &Path, offset: usize) {
-    let file = File::options().read(true).write(true).open(file).expect("is opened");
-    let mut byte = [0];
-    file.read_exact_at(&mut byte, offset as u64).expect("is read");
-    byte[0] ^= 0x10;
-    file.write_all_at(&byte, offset as u64).expect("is written");
 }
 
 /// The segment of the log that has batches, and the offsets of the batches.
@@ -74,11 +63,10 @@ async fn a_log_with_a_flipped_bit_in_a_durable_batch_is_refused() {
     let mut server = killed("rot").await;
     let (segment, batches) = batches(&server);
     let at = batches[batches.len() / 2];
-    flip(&segment, at + 140);
-    let said = server.refuses();
+    inflict(&segment, at + 140, Damage::Bit);
     let place = place(&server, &segment);
-    has_all(&said, &[&place, &at.to_string(), "is damaged now", "lost", "restore"]);
-    flip(&segment, at + 140);
+    server.refuses(&[&place, &at.to_string(), "is damaged now", "lost", "restore"]);
+    inflict(&segment, at + 140, Damage::Bit);
     server.restart().await;
     assert_eq!(server.read(range("key-", "key.")).await.count, 40, "refusing has changed nothing");
 }
@@ -89,11 +77,9 @@ async fn a_truncated_log_is_refused() {
     let mut server = killed("truncated").await;
     let (segment, batches) = batches(&server);
     let at = batches[batches.len() / 2];
-    let file = File::options().write(true).open(&segment).expect("is opened");
-    file.set_len(at as u64).expect("is cut");
-    let said = server.refuses();
+    inflict(&segment, at, Damage::Cut);
     let place = place(&server, &segment);
-    has_all(&said, &[&place, "lost", "restore"]);
+    server.refuses(&[&place, "lost", "restore"]);
 }
 
 #[tokio::test]
@@ -108,13 +94,13 @@ async fn a_log_that_has_lost_its_file_or_its_end_is_refused() {
         let mut bytes = whole.clone();
         bytes[kept..].fill(0);
         fs::write(&segment, bytes).expect("is written");
-        has_all(&server.refuses(), &[&place, "is missing now", "lost", "a backup"]);
+        server.refuses(&[&place, "is missing now", "lost", "a backup"]);
     }
     let folder = segment.parent().expect("it is in a folder");
     fs::remove_file(&segment).expect("is removed");
-    has_all(&server.refuses(), &[&place, "is missing now", "Put the file back"]);
+    server.refuses(&[&place, "is missing now", "Put the file back"]);
     fs::remove_dir_all(folder).expect("is removed");
-    has_all(&server.refuses(), &["the log is missing", "put the files back"]);
+    server.refuses(&["the log is missing", "put the files back"]);
     fs::create_dir_all(folder).expect("is made");
     fs::write(&segment, whole).expect("is written");
     server.restart().await;
@@ -129,10 +115,10 @@ async fn after_an_orderly_stop_the_loss_of_the_last_write_is_noticed() {
     server.stop().await;
     let (segment, _) = batches(&server);
     let mut bytes = fs::read(&segment).expect("is read");
-    let at = bytes.windows(19).position(|window| window == b"the very last value");
+    let at = offset_of(&bytes, "the very last value");
     bytes[at.expect("the log has the value") / BLOCK * BLOCK..].fill(0);
     fs::write(&segment, bytes).expect("is written");
-    has_all(&server.refuses(), &["is missing now", "lost"]);
+    server.refuses(&["is missing now", "lost"]);
 }
 
 #[tokio::test]
@@ -141,15 +127,12 @@ async fn a_torn_last_batch_is_cut_off_and_reported() {
     let mut server = killed("torn").await;
     let (segment, batches) = batches(&server);
     let last = *batches.last().expect("there are batches");
-    flip(&segment, last + 64);
+    inflict(&segment, last + 64, Damage::Bit);
     server.restart().await;
     let line = server.line("the log was cut before batch").await;
     has_all(&line, &[r#""level":"warn""#, &place(&server, &segment)]);
-    assert_eq!(
-        server.read(range("key-", "key.")).await.count,
-        40,
-        "what was acknowledged lies before the last batch"
-    );
+    let found = server.read(range("key-", "key.")).await;
+    assert_eq!(found.count, 40, "what was acknowledged lies before the last batch");
 }
 
 #[tokio::test]
@@ -180,8 +163,7 @@ async fn a_member_can_restart_right_after_a_kill() {
         // The killed process may still be ending.
         server.restart().await;
         drop(killed);
-        let answer = server.kv().await.range(get("a")).await.expect("is read").into_inner();
-        assert_eq!(&answer.kvs[0].value[..], round.to_string().as_bytes());
+        assert_eq!(server.read(get("a")).await.kvs[0].value, round.to_string());
     }
 }
 
@@ -189,21 +171,18 @@ async fn a_member_can_restart_right_after_a_kill() {
 async fn a_directory_of_another_member_is_refused() {
     let mut cluster = Cluster::with_flags("swapped", 2, &[]);
     cluster.start_missing();
-    for at in [0, 1] {
-        cluster.says(at, "ready to serve").await;
-    }
+    cluster.all_serve().await;
     cluster.kill_together(&[0, 1]);
     let layout = cluster.layout.clone();
     fs::remove_dir_all(layout.data_dir(0)).expect("is removed");
     rename_file(&layout.data_dir(1), &layout.data_dir(0)).expect("is moved");
     fs::remove_file(layout.log(0)).expect("is removed");
     cluster.start(0);
-    let said = cluster.ends(0, 1);
     let data = layout.data_dir(0).display().to_string();
     let wrong =
         format!("--data-dir {data} holds the data of another member, m2, and this one is m1");
     let remedy = "start it with --name m2 or give m1 the --data-dir that is its own";
-    has_all(&said, &[&wrong, remedy]);
+    cluster.ends(0, 1, &[&wrong, remedy]);
     assert!(layout.member_dir(0).join("wal").exists(), "it is left as it was");
 }
 
@@ -212,10 +191,7 @@ async fn a_directory_of_another_member_is_refused() {
 async fn an_empty_member_with_the_cluster_state_existing_founds_no_cluster() {
     let mut server = Server::prepare("existing", &["--initial-cluster-state=existing"]);
     let data = server.layout.data_dir(0).display().to_string();
-    has_all(
-        &server.refuses(),
-        &[&data, "cannot fetch cluster info from peer urls", "check that a member"],
-    );
+    server.refuses(&[&data, "cannot fetch cluster info from peer urls", "check that a member"]);
     server.layout.flags.clear();
     server.restart().await;
     server.kv().await.put(put("a", "1")).await.expect("is put");
@@ -223,9 +199,5 @@ async fn an_empty_member_with_the_cluster_state_existing_founds_no_cluster() {
     let other = "--initial-cluster=other=http://127.0.0.1:1";
     server.layout.flags = ["--initial-cluster-state=existing", other].map(String::from).to_vec();
     server.restart().await;
-    assert_eq!(
-        server.read(get("a")).await.count,
-        1,
-        "with data these flags are ignored, as by etcd"
-    );
+    assert_eq!(server.read(get("a")).await.count, 1, "with data, etcd ignores these flags, too");
 }

@@ -8,8 +8,7 @@ use holdfast_storage::test_aids::skipped;
 use tokio::net::{TcpStream, UnixStream};
 
 use super::small_volumes::{MAY_NOT_MOUNT, Small, catches_up, compact, noise};
-use crate::proto::etcdserverpb as pb;
-use crate::rig::{Cluster, delete, free_port, has_all, http_get, run, within};
+use crate::rig::{Cluster, delete_range, free_port, has_all, http_get, put_all, run, within};
 
 #[tokio::test]
 async fn a_full_member_looks_dead_until_deletes_have_made_room_for_a_snapshot() {
@@ -24,9 +23,7 @@ async fn a_full_member_looks_dead_until_deletes_have_made_room_for_a_snapshot() 
     cluster.start_with(2, &[&urls, &format!("--listen-metrics-urls=http://127.0.0.1:{metrics}")]);
     cluster.run_missing().await;
     let mut kv = cluster.kv(0).await;
-    for nth in 0..60 {
-        kv.put(noise(&format!("key-{nth:02}"), 1_000_000)).await.expect("is put");
-    }
+    put_all(&mut kv, (0..60).map(|nth| noise(&format!("key-{nth:02}"), 1_000_000))).await;
     catches_up(&cluster, 2, &mut kv).await;
     let mut filler = File::create(volume.join("filler")).expect("is made");
     io::copy(&mut io::repeat(0), &mut filler).expect_err("the volume fills up");
@@ -53,8 +50,7 @@ async fn a_full_member_looks_dead_until_deletes_have_made_room_for_a_snapshot() 
 
     // This put is the first entry that the member with the full disk drops.
     kv.put(noise("more", 100_000)).await.expect("a majority has room");
-    let most = pb::DeleteRangeRequest { range_end: "key.".into(), ..delete("key-05") };
-    kv.delete_range(most).await.expect("is deleted");
+    kv.delete_range(delete_range("key-05", "key.")).await.expect("is deleted");
     compact(&mut kv).await;
     cluster.says(2, "has removed its outdated state").await;
     let is_open = async || TcpStream::connect(("127.0.0.1", port)).await.is_ok();

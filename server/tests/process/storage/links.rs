@@ -2,8 +2,8 @@
 
 use std::process::Command;
 
-use super::member_folder::{files, text};
-use crate::rig::{Server, ctl, has_all, util, util_fails};
+use super::member_folder::{files, value_of};
+use crate::rig::{Server, ctl, has_all, text, util, util_fails};
 
 /// Runs a line of the shell in the test's folder. `$D` is the data directory.
 fn sh(server: &Server, line: &str) {
@@ -15,10 +15,10 @@ fn sh(server: &Server, line: &str) {
 /// Starts the member, replaces the value of the key `state`, and stops. Returns the former value.
 async fn replace(server: &mut Server, value: &str) -> String {
     server.restart().await;
-    let former = ctl(server, &["get", "state", "--print-value-only"]);
+    let former = value_of(server, "state");
     ctl(server, &["put", "state", value]);
     server.stop().await;
-    former.trim().to_owned()
+    former
 }
 
 #[tokio::test]
@@ -31,8 +31,7 @@ async fn a_restore_from_a_copy_reads_the_log_in_the_copy() {
     sh(&server, r#"cp -a "$D" backup"#);
     replace(&mut server, "live").await;
     has_all(&util(&["check", &text(&backup)]), &["damaged places: 0", "a start succeeds"]);
-    let restored = server.layout.dir.join("restored");
-    util(&["snapshot", "restore", &text(&backup), "--data-dir", &text(&restored)]);
+    util(&["snapshot", "restore", &text(&backup), "--data-dir", &server.path("restored")]);
     sh(&server, r#"rm -r "$D"; mv restored "$D""#);
     server.layout.flags.clear();
     assert_eq!(replace(&mut server, "later").await, "saved");

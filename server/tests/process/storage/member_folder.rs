@@ -15,12 +15,13 @@ use std::path::{Path, PathBuf};
 use holdfast_jepsen::harness::gunzip;
 use holdfast_storage::disk::rename_file;
 
-use crate::rig::{Server, ctl, has_all, run, util, util_fails};
+use crate::rig::{
+    Server, ctl, ctl_lines, has_all, listing, run, strs, succeeds, text, util, util_fails,
+};
 
 /// The files below a folder, and their bytes.
 pub(super) fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
-    let paths = fs::read_dir(folder).expect("is read").map(|entry| entry.expect("is read").path());
-    let below = paths.flat_map(|path| match path.is_dir() {
+    let below = listing(folder).into_iter().flat_map(|path| match path.is_dir() {
         true => files(&path),
         false => [(path.clone(), fs::read(&path).expect("is read"))].into(),
     });
@@ -36,18 +37,18 @@ pub(crate) fn unpack(fixture: &str, into: &Path) {
     }
 }
 
-pub(super) fn text(path: &Path) -> String {
-    path.to_string_lossy().into_owned()
-}
-
 /// Starts the member, and returns the value of the key `state`. Then changes it, and kills the
 /// member.
 async fn state(server: &mut Server) -> String {
     server.restart().await;
-    let value = ctl(server, &["get", "state", "--print-value-only"]);
+    let former = value_of(server, "state");
     ctl(server, &["put", "state", "changed"]);
     server.kill();
-    value.trim().to_owned()
+    former
+}
+
+pub(super) fn value_of(server: &Server, key: &str) -> String {
+    ctl(server, &["get", key, "--print-value-only"]).trim().to_owned()
 }
 
 fn delete_member(server: &Server) {
@@ -56,7 +57,7 @@ fn delete_member(server: &Server) {
 
 /// Saves a snapshot in which `state` is `good`, and changes the key afterwards.
 async fn backup(server: &mut Server) -> String {
-    let file = text(&server.layout.dir.join("backup.db"));
+    let file = server.path("backup.db");
     server.restart().await;
     ctl(server, &["put", "state", "good"]);
     ctl(server, &["snapshot", "save", &file]);
@@ -91,8 +92,7 @@ async fn moving_the_member_folder_in_restores_and_deleting_it_resets() {
         delete_member(&server);
         assert_eq!(state(&mut server).await, "");
         delete_member(&server);
-        let data_dir = text(&server.layout.data_dir(0));
-        util(&["snapshot", "restore", &snapshot, "--data-dir", &data_dir]);
+        server.restore(&[&snapshot]);
         assert_eq!(state(&mut server).await, "good");
     }
 }
@@ -115,7 +115,7 @@ async fn emptying_the_folders_of_the_state_and_the_log_resets() {
             assert_eq!(state(&mut server).await, "changed", "{line}");
         }
         shell(&server, "rm -r member/snap/*");
-        has_all(&server.refuses(), &["snap/db/superblock is missing"]);
+        server.refuses(&["snap/db/superblock is missing"]);
     }
 }
 
@@ -125,8 +125,7 @@ async fn a_copy_of_the_database_path_of_a_stopped_member_has_all_writes() {
     ctl(&server, &["put", "state", "good"]);
     server.stop().await;
     shell(&server, "cp -a member/snap/db ../saved.db; rm -r member");
-    let [saved, target] = [server.layout.dir.join("saved.db"), server.layout.data_dir(0)];
-    let (saved, target) = (text(&saved), text(&target));
+    let (saved, target) = (server.path("saved.db"), text(&server.layout.data_dir(0)));
     has_all(&util(&["snapshot", "status", &saved]), &[", 2, 1, "]);
     let restore = ["snapshot", "restore", &saved, "--data-dir", &target, "--skip-hash-check"];
     has_all(&run("util", &restore[..5]).1, &["Error: ", "add --skip-hash-check"]);
@@ -173,16 +172,15 @@ async fn no_member_starts_after_a_failed_restore_until_one_succeeds() {
         flags.retain(|flag| flag.starts_with("--wal-dir"));
         let restore = |source: &str| {
             let line = ["snapshot", "restore", source, "--data-dir", &target, "--skip-hash-check"];
-            run("util", &Vec::from_iter(line.into_iter().chain(flags.iter().map(String::as_str))))
+            run("util", &[&line[..], &strs(&flags)].concat())
         };
         // The second source opens, and fails when the member's first files exist.
         for source in ["/no/such/file", file!()] {
             let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(source);
             assert!(!restore(&text(&source)).0);
-            has_all(&server.refuses(), &["has not finished", "restore again"]);
+            server.refuses(&["has not finished", "restore again"]);
         }
-        let (succeeded, said) = restore(&snapshot);
-        assert!(succeeded, "{said}");
+        succeeds(restore(&snapshot));
         assert_eq!(state(&mut server).await, "good");
     }
 }
@@ -194,7 +192,7 @@ async fn a_restored_log_directory_may_replace_the_former_one() {
     let snapshot = backup(&mut server).await;
     let [fast, restored] = ["fast", "fast.restored"].map(|name| server.layout.dir.join(name));
     move_in(&server, &snapshot, &["--wal-dir", &text(&restored)]);
-    has_all(&server.refuses(), &["the log of this data directory is in", "fast.restored"]);
+    server.refuses(&["the log of this data directory is in", "fast.restored"]);
     fs::remove_dir_all(&fast).expect("is removed");
     rename_file(&restored, &fast).expect("is moved");
     assert_eq!(state(&mut server).await, "good");
@@ -218,7 +216,7 @@ async fn an_old_member_folder_is_refused_while_its_wal_dir_has_the_log_of_other_
     has_all(&util_fails(&restore, wanted[0]), &wanted);
     delete_member(&server);
     rename_file(&old, &member).expect("is moved");
-    has_all(&server.refuses(), &wanted);
+    server.refuses(&wanted);
     rename_file(&fast, &newer).expect("is moved");
     rename_file(&newer.join("replaced"), &fast).expect("is moved");
     assert_eq!(state(&mut server).await, "broken");
@@ -249,7 +247,7 @@ async fn files_put_back_from_before_the_upgrade_are_not_silently_ignored() {
     unpack("side-folder", &side);
     assert_eq!(state(&mut server).await, "old");
     unpack("side-folder", &side);
-    has_all(&server.refuses(), &["is no new restore", "member away", "holdfast away"]);
+    server.refuses(&["is no new restore", "member away", "holdfast away"]);
     delete_member(&server);
     assert_eq!(state(&mut server).await, "old");
 }
@@ -312,11 +310,9 @@ async fn the_tools_read_a_stopped_member_and_change_nothing() {
     server.stop().await;
     server.layout.flags.clear();
     server.restart().await;
-    ctl(&server, &["put", "other", "1"]);
-    ctl(&server, &["compaction", "3"]);
-    ctl(&server, &["user", "add", "ann:word"]);
+    ctl_lines(&server, &["put other 1", "compaction 3", "user add ann:word"]);
     ctl(&server, &["put", "state", "in the log"]);
-    let saved = text(&server.layout.dir.join("saved.db"));
+    let saved = server.path("saved.db");
     ctl(&server, &["snapshot", "save", &saved]);
     let mut rescued = Server::prepare("rescued", &[]);
     let target = text(&rescued.layout.data_dir(0));
@@ -348,7 +344,7 @@ async fn the_tools_read_a_stopped_member_and_change_nothing() {
     has_all(&ctl(&rescued, &["lease", "list"]), &["found 1 leases"]);
 
     fs::remove_dir_all(member.join("wal")).expect("is removed");
-    let other = text(&server.layout.dir.join("without-log"));
+    let other = server.path("without-log");
     let restore = ["snapshot", "restore", &paths[0], "--data-dir", &other, "--skip-hash-check"];
     util_fails(&restore[..5], "With --skip-hash-check");
     let said = util(&restore);
@@ -358,9 +354,7 @@ async fn the_tools_read_a_stopped_member_and_change_nothing() {
 #[tokio::test]
 async fn a_restore_tells_the_time_of_a_change_that_is_in_the_checkpoint() {
     let mut server = Server::start("rescue-time", &[]).await;
-    for _ in 0..12 {
-        ctl(&server, &["put", "state", "x"]);
-    }
+    ctl_lines(&server, &["put state x"; 12]);
     server.stop().await;
     has_all(&server.said(), &["saved snapshot"]);
     let (source, target) = (server.layout.data_dir(0), server.layout.dir.join("target"));

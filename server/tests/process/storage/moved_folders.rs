@@ -6,15 +6,16 @@ use std::time::Duration;
 use holdfast_storage::disk::rename_file;
 use tonic::Code;
 
-use super::member_folder::{files, text};
+use super::member_folder::{files, value_of};
 use crate::proto::v3lockpb as lpb;
 use crate::rig::{
-    Server, ctl, has_all, http_get, poll, put, range, refused, run, until_count, util,
+    Server, ctl, ctl_at, ctl_lines, fails, has_all, poll, put, range, refused, run, succeeds, text,
+    until_count, util,
 };
 
 /// Waits until `/readyz` succeeds, or until it fails.
 async fn becomes(server: &Server, is_ready: bool) {
-    let readyz = async || http_get(server.layout.ports[0].0, "/readyz");
+    let readyz = async || server.page("/readyz");
     poll("/readyz changes", readyz, |page| page.starts_with("HTTP/1.1 200") == is_ready).await;
 }
 
@@ -24,10 +25,6 @@ async fn refuses_writes(server: &mut Server) {
     let answer = tokio::time::timeout(Duration::from_millis(300), kv.put(put("late", ""))).await;
     assert!(!matches!(answer, Ok(Ok(_))), "the write was acknowledged");
     server.assert_running();
-}
-
-fn state(server: &Server) -> String {
-    ctl(server, &["get", "state", "--print-value-only"]).trim().to_owned()
 }
 
 #[tokio::test]
@@ -53,12 +50,12 @@ async fn moving_a_restore_in_under_a_running_member_damages_neither() {
     server.stop().await;
     assert!(files(&member) == restored, "the restored folder has changed");
     server.restart().await;
-    assert_eq!(state(&server), "saved");
+    assert_eq!(value_of(&server, "state"), "saved");
     server.kill();
     fs::remove_dir_all(&member).expect("is removed");
     rename_file(&aside, &member).expect("is moved");
     server.restart().await;
-    assert_eq!(state(&server), "later");
+    assert_eq!(value_of(&server, "state"), "later");
 }
 
 #[tokio::test]
@@ -78,7 +75,7 @@ async fn a_member_serves_only_while_none_of_its_folders_is_moved_away() {
         ctl(&server, &["put", "state", &text(&folder)]);
     }
     server.kill_and_restart().await;
-    assert!(state(&server).ends_with("log"));
+    assert!(value_of(&server, "state").ends_with("log"));
     rename_file(&data, &aside).expect("is moved");
     refuses_writes(&mut server).await;
     fs::remove_dir_all(&aside).expect("is removed");
@@ -108,30 +105,22 @@ async fn fencing_does_not_report_a_waiting_lock_as_refused_and_ctl_names_the_fen
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn root_rescues_the_data_of_a_member_whose_folder_was_deleted() {
     let mut server = Server::start("deleted-folder", &["--snapshot-count=5"]).await;
-    let mut kv = server.kv().await;
-    for number in 0..20 {
-        kv.put(put(&format!("key-{number}"), &"v".repeat(100_000))).await.expect("it serves");
-    }
-    let (url, file) = (server.layout.client_url(0), text(&server.layout.dir.join("rescued.db")));
-    let save = |user: &[&str]| {
-        run("ctl", &[&["--endpoints", &url, "snapshot", "save", &file], user].concat())
-    };
-    let (is_saved, said) = save(&[]);
-    assert!(is_saved && !said.contains("fenced"), "{said}");
+    server.put_all((0..20).map(|number| put(&format!("key-{number}"), &"v".repeat(100_000)))).await;
+    let (url, file) = (server.layout.client_url(0), server.path("rescued.db"));
+    let save = |user: &[&str]| ctl_at(&url, &[&["snapshot", "save", &file], user].concat());
+    let said = succeeds(save(&[]));
+    assert!(!said.contains("fenced"), "{said}");
     fs::remove_file(&file).expect("it was saved");
     // After a start, the values are only in files.
     server.stop().await;
     server.restart().await;
-    ctl(&server, &["user", "add", "root:secret"]);
-    ctl(&server, &["auth", "enable"]);
+    ctl_lines(&server, &["user add root:secret", "auth enable"]);
 
     fs::remove_dir_all(server.layout.member_dir(0)).expect("is removed");
     becomes(&server, false).await;
-    for (user, why) in [(&[][..], "user name is empty"), (&["--user=root:guess"], "invalid user")] {
-        let (is_saved, said) = save(user);
-        assert!(!is_saved && said.contains(why), "{said}");
-    }
-    let (is_saved, said) = save(&["--user=root:secret"]);
-    assert!(is_saved && said.contains("Warning: this snapshot is from a fenced member"), "{said}");
+    fails(save(&[]), "user name is empty");
+    fails(save(&["--user=root:guess"]), "invalid user");
+    let said = succeeds(save(&["--user=root:secret"]));
+    has_all(&said, &["Warning: this snapshot is from a fenced member"]);
     has_all(&util(&["snapshot", "status", &file, "-w", "fields"]), &["\"Keys\" : 20\n"]);
 }

@@ -4,8 +4,8 @@ use std::fs::{self, File};
 use std::os::unix::fs::symlink;
 use std::process::Command;
 
-use super::member_folder::text;
-use crate::rig::{Server, ctl, has_all, util, util_fails};
+use super::member_folder::value_of;
+use crate::rig::{Server, ctl, text, util, util_fails};
 
 #[tokio::test]
 async fn foreign_files_neither_block_a_start_nor_are_removed() {
@@ -27,7 +27,7 @@ async fn foreign_files_neither_block_a_start_nor_are_removed() {
     server.restart().await;
     ctl(&server, &["put", "a", "1"]);
     server.kill_and_restart().await;
-    assert_eq!(ctl(&server, &["get", "a", "--print-value-only"]).trim(), "1");
+    assert_eq!(value_of(&server, "a"), "1");
     server.stop().await;
     util(&["check", &text(&server.layout.data_dir(0))]);
     foreign.retain(|path| path.symlink_metadata().is_err());
@@ -39,7 +39,7 @@ async fn foreign_files_neither_block_a_start_nor_are_removed() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn the_folder_of_an_archive_is_neither_a_new_data_directory_nor_a_snapshot() {
     let mut server = Server::prepare("archive-as-data-dir", &[]);
-    let (data_dir, new) = (server.layout.data_dir(0), text(&server.layout.dir.join("new")));
+    let (data_dir, new) = (server.layout.data_dir(0), server.path("new"));
     let archive = |folder: &str| {
         let object = "00000000000000004711-t3-r9001-20261224T080000.250Z.db";
         fs::create_dir_all(data_dir.join(folder)).expect("is made");
@@ -48,7 +48,7 @@ async fn the_folder_of_an_archive_is_neither_a_new_data_directory_nor_a_snapshot
     let advice = format!("snapshot restore --from {}", text(&data_dir));
     for folder in ["cdf818194e3a8c32/base", "cdf818194e3a8c32/2/base", "base"] {
         archive(folder);
-        has_all(&server.refuses(), &["is the folder of an archive", &advice]);
+        server.refuses(&["is the folder of an archive", &advice]);
         util_fails(&["snapshot", "restore", &text(&data_dir), "--data-dir", &new], &advice);
         assert_eq!(fs::read_dir(&data_dir).expect("is read").count(), 1, "nothing is written");
         fs::remove_dir_all(&data_dir).expect("is removed");
@@ -58,5 +58,5 @@ async fn the_folder_of_an_archive_is_neither_a_new_data_directory_nor_a_snapshot
     server.kill();
     archive("cdf818194e3a8c32/base");
     server.restart().await;
-    assert_eq!(ctl(&server, &["get", "a", "--print-value-only"]).trim(), "1");
+    assert_eq!(value_of(&server, "a"), "1");
 }

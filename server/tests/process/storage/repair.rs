@@ -11,11 +11,11 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use pb::MaintenanceClient;
+use holdfast_storage::test_aids::{repetitions, skipped};
 
 use crate::proto::etcdserverpb as pb;
 use crate::rig::{
-    Cluster, Server, has_all, http_get, poll, put, put_patiently, range, try_http_get,
+    Cluster, Server, has_all, listing, offset_of, poll, put, put_patiently, range, try_http_get,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -97,11 +97,7 @@ impl Damaged {
         self.cluster.channel(at).await;
         let passes = self.metric(at, "holdfast_scrub_passes_total").await;
         for round in 0.. {
-            assert!(
-                round < 300,
-                "{case:?} is not repaired: {}",
-                self.cluster.layout.last_lines(at, 30)
-            );
+            assert!(round < 300, "{case:?} is not repaired: {}", self.cluster.log_excerpt(at));
             self.cluster.check_alive().expect("no member ends");
             let is_scrubbed = self.metric(at, "holdfast_scrub_passes_total").await >= passes + 2;
             if self.serves(at).await
@@ -115,12 +111,12 @@ impl Damaged {
         let mut hashes = Vec::new();
         for member in 0..3 {
             assert!(self.serves(member).await, "{case:?}: member {member} does not serve");
-            let mut maintenance = MaintenanceClient::new(self.cluster.channel(member).await);
+            let mut maintenance = self.cluster.maintenance(member).await;
             let hashed = maintenance.hash_kv(pb::HashKvRequest::default()).await;
             hashes.push(hashed.expect("is hashed").into_inner().hash);
         }
         assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{case:?}: {hashes:?}");
-        has_all(&http_get(self.cluster.layout.client_address(at).port(), "/readyz"), &["200 OK"]);
+        has_all(&self.cluster.page(at, "/readyz"), &["200 OK"]);
         let said = self.cluster.layout.log_text(at).split_off(seen);
         let has_noticed = said.contains("found damage in a file");
         assert_eq!(said.contains("repaired damage"), has_noticed, "{case:?}: {said}");
@@ -130,17 +126,12 @@ impl Damaged {
 
 /// Finds a file whose name contains `kind`, and a used byte in it: in the log, a byte of `key`.
 pub(super) fn place(member: &Path, kind: &str, key: &[u8]) -> Option<(PathBuf, usize)> {
-    let folders =
-        ["snap/db", "wal"].map(|folder| fs::read_dir(member.join(folder)).expect("is listed"));
-    let files = folders.into_iter().flatten().map(|entry| entry.expect("is listed").path());
-    let mut files: Vec<_> = files
-        .filter(|file| file.file_name().is_some_and(|name| name.to_string_lossy().contains(kind)))
-        .collect();
-    files.sort();
+    let mut files = ["snap/db", "wal"].map(|folder| listing(member.join(folder))).concat();
+    files.retain(|file| file.file_name().is_some_and(|name| name.to_string_lossy().contains(kind)));
     files.into_iter().rev().find_map(|file| {
         let bytes = fs::read(&file).ok()?;
         let offset = match kind {
-            ".seg" => bytes.windows(key.len()).position(|window| window == key)?,
+            ".seg" => offset_of(&bytes, key)?,
             _ => (0..=bytes.len() / 3).rfind(|at| bytes.get(*at).is_some_and(|byte| *byte != 0))?,
         };
         Some((file, offset))
@@ -163,13 +154,11 @@ pub(super) fn inflict(path: &Path, offset: usize, damage: Damage) {
 #[tokio::test]
 async fn a_lone_member_starts_with_a_damaged_entry_that_its_checkpoint_includes() {
     let mut server = Server::start("repair-alone", &["--snapshot-count=20"]).await;
-    let mut kv = server.kv().await;
-    for key in ["key-old"].into_iter().chain(["key-new"; 30]) {
-        kv.put(put(key, "value")).await.expect("is put");
-    }
+    let keys = ["key-old"].into_iter().chain(["key-new"; 30]);
+    server.put_all(keys.map(|key| put(key, "value"))).await;
     server.says("saved snapshot").await;
     server.stop().await;
-    let member = server.segments()[0].ancestors().nth(2).expect("is in `wal`").to_path_buf();
+    let member = server.layout.member_dir(0);
     let (file, offset) = place(&member, ".seg", b"key-old").expect("the log has the entry");
     inflict(&file, offset, Damage::Bit);
     server.restart().await;
@@ -205,13 +194,11 @@ async fn a_member_with_a_damaged_file_is_repaired_by_its_peers() {
         (".seg", Damage::Deleted, true, true),
         ("superblock", Damage::Deleted, false, true),
     ];
-    for case in sample.into_iter().take(holdfast_storage::test_aids::repetitions(2, sample.len())) {
+    for case in sample.into_iter().take(repetitions(2, sample.len())) {
         assert_eq!(damaged.survives(case).await, Some(true), "{case:?} is not noticed");
     }
     if std::env::var_os("DAMAGE_MATRIX").is_none() {
-        return holdfast_storage::test_aids::skipped(
-            "the whole matrix of damage needs DAMAGE_MATRIX=1",
-        );
+        return skipped("the whole matrix of damage needs DAMAGE_MATRIX=1");
     }
     for kind in [".values", ".pages", ".changes", ".manifest", "superblock", ".seg", "end"] {
         for damage in [Damage::Bit, Damage::Zeroes, Damage::Cut, Damage::Deleted] {

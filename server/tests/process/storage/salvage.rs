@@ -11,10 +11,11 @@ use std::time::Duration;
 use holdfast_etcdfile::Database;
 use holdfast_storage::disk::rename_file;
 
-use super::member_folder::{files, text, unpack};
+use super::member_folder::{files, unpack};
 use crate::proto::etcdserverpb as pb;
 use crate::rig::{
-    Server, ctl, ctl_lines, delete, has_all, holdfast, printed, put, range, scratch, txn, util,
+    Server, ctl, ctl_lines, delete, has_all, holdfast, lossy, offset_of, printed, put, put_all,
+    range, scratch, text, txn, util,
 };
 
 mod archive;
@@ -52,9 +53,7 @@ impl Lone {
 
     async fn put(&mut self, keys: impl IntoIterator<Item = String>, tag: &str) {
         let mut kv = self.server.kv().await;
-        for key in keys {
-            kv.put(self.note(&key, tag)).await.expect("is put");
-        }
+        put_all(&mut kv, keys.into_iter().map(|key| self.note(&key, tag))).await;
     }
 
     async fn delete(&mut self, key: &str) {
@@ -69,13 +68,9 @@ impl Lone {
         self.server.kv().await.txn(puts).await.expect("is put");
     }
 
-    /// Stops the member with a checkpoint of all its writes.
-    async fn save(&mut self) {
-        self.server.stop().await;
-    }
-
+    /// Stops the member with a checkpoint of all its writes, and starts it again.
     async fn checkpoint(&mut self) {
-        self.save().await;
+        self.server.stop().await;
         self.server.restart().await;
     }
 
@@ -90,11 +85,10 @@ impl Lone {
     /// after the checkpoint. It was restored, so its log does not begin with the first entry.
     async fn with_history(name: &str) -> Lone {
         let mut lone = Lone::start(name, &[]).await;
-        let empty = text(&lone.server.layout.dir.join("empty.db"));
+        let empty = lone.server.path("empty.db");
         ctl(&lone.server, &["snapshot", "save", &empty]);
-        lone.server.kill();
-        fs::remove_dir_all(lone.data_dir()).expect("is removed");
-        util(&["snapshot", "restore", &empty, "--bump-revision=0", "--data-dir", &lone.data_dir()]);
+        lone.server.lose_data(0);
+        lone.server.restore(&[&empty, "--bump-revision=0"]);
         lone.server.restart().await;
         for hundred in 0..40 {
             lone.put_many((0..100).map(|nth| format!("bulk-{hundred:02}{nth:02}"))).await;
@@ -136,8 +130,8 @@ impl Lone {
     /// The file of a kind that has these bytes, and their offset.
     fn find(&self, ending: &str, wanted: &str) -> (PathBuf, usize) {
         let found = self.files(ending).into_iter().find_map(|file| {
-            let bytes = fs::read(&file).expect("is read");
-            Some((file, bytes.windows(wanted.len()).position(|at| at == wanted.as_bytes())?))
+            let offset = offset_of(&fs::read(&file).expect("is read"), wanted)?;
+            Some((file, offset))
         });
         found.unwrap_or_else(|| panic!("no {ending} has {wanted}"))
     }
@@ -157,10 +151,9 @@ impl Lone {
         drop(fs::remove_file(&output));
         let salvage = run_util(&[&["salvage", &dir, "-o", &text(&output)], flags].concat());
         assert!(files(Path::new(&dir)) == before, "a file has changed");
-        saved
-            .into_iter()
-            .rev()
-            .for_each(|(file, bytes)| fs::write(file, bytes).expect("is undone"));
+        for (file, bytes) in saved.into_iter().rev() {
+            fs::write(file, bytes).expect("is undone");
+        }
         assert!(output.exists(), "{}", salvage.1);
         let kept = pairs_of(&output);
         let left_out = self.pairs.keys().filter(|key| !kept.contains_key(*key)).cloned().collect();
@@ -182,8 +175,7 @@ pub(super) fn pairs_of(snapshot: &Path) -> Pairs {
     let mut records = database.records(0).expect("has records");
     while let Some(record) = records.next_record().expect("is read") {
         let pair = record.key_value().expect("is a pair");
-        let [key, value] =
-            [&pair.key[..], &pair.value[..]].map(|one| String::from_utf8_lossy(one).into_owned());
+        let (key, value) = (lossy(&pair.key[..]), lossy(&pair.value[..]));
         match record.key.deleted {
             true => pairs.remove(&key),
             false => pairs.insert(key, value),
@@ -194,8 +186,7 @@ pub(super) fn pairs_of(snapshot: &Path) -> Pairs {
 
 async fn served(server: &Server) -> Result<Pairs, tonic::Status> {
     let pairs = server.kv().await.range(range("\0", "\0")).await?.into_inner().kvs.into_iter();
-    let string = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    Ok(pairs.map(|pair| (string(&pair.key), string(&pair.value))).collect())
+    Ok(pairs.map(|pair| (lossy(&pair.key), lossy(&pair.value))).collect())
 }
 
 enum Damage {
@@ -271,16 +262,11 @@ async fn damaged_values_cost_only_their_keys() {
     let (file, offset) = lone.value(".values", HOSTILE);
     let bit = lone.examine(&[Damage::Bit((file.clone(), offset))], &[]);
     let place = format!("damage in snap/db/{} at offset ", name(&file));
-    let lost = bit.is(
-        (3, 3),
-        &[&place, "reads of these values fail", "util salvage"],
-        &["lost revisions"],
-    );
+    let check = [&place, "reads of these values fail", "util salvage"];
+    let lost = bit.is((3, 3), &check, &["lost revisions"]);
     assert!(lost.contains(HOSTILE) && lost.len() < 3, "{lost:?}");
-    has_all(
-        &bit.salvage.1,
-        &[r#"lost key "evil\n\"\x1b[31m": its value of revision 43 is damaged"#],
-    );
+    let escaped = r#"lost key "evil\n\"\x1b[31m": its value of revision 43 is damaged"#;
+    has_all(&bit.salvage.1, &[escaped]);
 
     let middle = lone.value(".values", "bulk-2050");
     let place = format!("damage in snap/db/{} at offset ", name(&middle.0));
@@ -296,8 +282,7 @@ async fn damaged_values_cost_only_their_keys() {
     assert!(lost.is_subset(&keys("second", 0..5).chain(keys("third", 0..20)).collect()));
 
     let mut restored = Server::prepare("salvage-restored", &[]);
-    let snapshot = text(&lone.server.layout.dir.join("salvaged.db"));
-    util(&["snapshot", "restore", &snapshot, "--data-dir", &text(&restored.layout.data_dir(0))]);
+    restored.restore(&[&lone.server.path("salvaged.db")]);
     restored.restart().await;
     let mut expected = lone.pairs.clone();
     expected.retain(|key, _| !lost.contains(key));
@@ -316,8 +301,7 @@ async fn a_member_heals_when_its_lost_keys_are_written_again() {
     damage[0].inflict();
     lone.server.restart().await;
     lone.put(lost, "again").await;
-    let read = lone.server.kv().await.range(range("bulk-2050", "")).await.expect("is read");
-    let revision = read.into_inner().header.expect("has a header").revision;
+    let revision = lone.server.read(range("bulk-2050", "")).await.header.expect("has one").revision;
     ctl(&lone.server, &["compaction", &revision.to_string()]);
 
     assert!(served(&lone.server).await.expect("is read") == lone.pairs);
@@ -352,7 +336,7 @@ async fn a_damaged_index_manifest_or_superblock_costs_no_key() {
     // After a compaction, a deletion may have left no record.
     lone.server.restart().await;
     ctl(&lone.server, &["compact", "60", "--physical"]);
-    lone.save().await;
+    lone.server.stop().await;
     let damage = [Damage::Deleted(lone.files(".pages").remove(0))];
     let careful = lone.examine(&damage, &["--without-auth"]);
     let lost = careful.is((3, 3), &[], &["lost doubtful key \"bulk-0001\"", "--keep-doubtful"]);
@@ -380,18 +364,12 @@ async fn a_damaged_log_costs_its_lost_entries() {
     assert_eq!((gone.check.0, gone.salvage.0), (3, 3));
     has_all(&gone.check.1, &["the end of the log is missing", "a start is refused"]);
     has_all(&gone.salvage.1, &["revision 89,", "lost all log entries after ", "not listed"]);
-    assert_eq!(
-        (gone.left_out, gone.stale),
-        (keys("log", 0..10).collect(), ["second-019".to_owned()].into())
-    );
+    assert_eq!(gone.left_out, keys("log", 0..10).collect());
+    assert_eq!(gone.stale, ["second-019".to_owned()].into());
 
     victim.inflict();
-    let commands =
-        [format!("util check {}", lone.data_dir()), format!("util salvage {}", lone.data_dir())];
-    has_all(
-        &lone.server.refuses(),
-        &[&commands[0], &commands[1], " --name m1 --peer-urls ", "util snapshot restore"],
-    );
+    let [check, salvage] = ["check", "salvage"].map(|it| format!("util {it} {}", lone.data_dir()));
+    lone.server.refuses(&[&check, &salvage, " --name m1 --peer-urls ", "util snapshot restore"]);
 }
 
 #[tokio::test]
@@ -421,7 +399,7 @@ async fn a_log_with_all_entries_makes_up_for_the_whole_checkpoint() {
     let mut lone = Lone::start("salvage-young", &[]).await;
     lone.put(keys("key", 0..10), "young").await;
     lone.delete("key-003").await;
-    lone.save().await;
+    lone.server.stop().await;
     let kinds = [".values", ".pages", ".manifest", "superblock"];
     let all: Vec<_> = kinds.iter().flat_map(|kind| lone.files(kind)).map(Damage::Deleted).collect();
     let outcome = lone.examine(&all, &[]);
@@ -440,14 +418,10 @@ async fn an_io_error_that_is_not_damage_gets_no_advice_about_damage() {
     rename_file(&data, &aside).expect("is moved");
     fs::write(&data, "").expect("is written");
 
-    let (refusal, status) =
-        (lone.server.refuses(), run_util(&["snapshot", "status", &lone.data_dir()]).1);
-    has_all(&refusal, &["Not a directory", "Check the path"]);
-    for said in [refusal, status] {
-        assert!(
-            !["restore", "util salvage", "replace"].iter().any(|word| said.contains(word)),
-            "{said}"
-        );
+    let refusal = lone.server.refuses(&["Not a directory", "Check the path"]);
+    let said = refusal + &run_util(&["snapshot", "status", &lone.data_dir()]).1;
+    for advice in ["restore", "util salvage", "replace"] {
+        assert!(!said.contains(advice), "{said}");
     }
     fs::remove_file(&data).and_then(|()| rename_file(&aside, &data)).expect("is moved back");
     lone.server.restart().await;

@@ -5,7 +5,7 @@ use std::fs;
 use holdfast_jepsen::harness::seccomp::{IO_URING, RESOURCES, under_filter};
 use holdfast_storage::test_aids::skipped;
 
-use crate::rig::{Server, ctl, util};
+use crate::rig::{Server, ctl, ctl_lines, util};
 
 /// Uses the threads that start on demand, and both tools. Returns whether a thread has a lower
 /// priority, and whether the log uses io_uring.
@@ -17,8 +17,7 @@ async fn serves(name: &str, fatal: &[i64]) -> Option<(bool, bool)> {
     under_filter(fatal, || server.launch()).ok()?;
     server.answers().await;
     let tools = || {
-        ctl(&server, &["put", "a", "1"]);
-        ctl(&server, &["user", "add", "someone:password"]);
+        ctl_lines(&server, &["put a 1", "user add someone:password"]);
         ctl(&server, &["snapshot", "save", &backup]);
         util(&["snapshot", "restore", &backup, "--data-dir", &restored]);
     };

@@ -9,12 +9,12 @@ use holdfast_core::support::rng::Rng;
 use holdfast_storage::test_aids::skipped;
 use tonic::Code;
 
-use super::member_folder::text;
 use super::salvage::pairs_of;
 use crate::proto::etcdserverpb as pb;
 use crate::proto::etcdserverpb::KvClient;
 use crate::rig::{
-    Cluster, Server, ctl, delete, get, has_all, poll, put, random_bytes, range, run, util, within,
+    Cluster, Server, compact_to, ctl, delete, delete_range, get, has_all, poll, put, put_all,
+    random_bytes, range, read, run, text, util, within,
 };
 
 pub(super) const MAY_NOT_MOUNT: &str = "this user may not mount a small file system";
@@ -27,9 +27,8 @@ impl Small {
     pub(super) fn mount(at: &Path, mebibytes: u32) -> Option<Small> {
         fs::create_dir_all(at).expect("is made");
         let size = format!("size={mebibytes}m,mode=0700");
-        let mut mount = Command::new("mount");
-        mount.args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(at);
-        mount.output().is_ok_and(|output| output.status.success()).then(|| Small(at.to_owned()))
+        let flags = ["-t", "tmpfs", "-o", &size, "tmpfs"];
+        works(Command::new("mount").args(flags).arg(at)).then(|| Small(at.to_owned()))
     }
 }
 
@@ -39,15 +38,18 @@ impl Drop for Small {
     }
 }
 
+fn works(command: &mut Command) -> bool {
+    command.output().is_ok_and(|output| output.status.success())
+}
+
 /// A put whose value cannot be compressed.
 pub(super) fn noise(key: &str, bytes: usize) -> pb::PutRequest {
     pb::PutRequest { value: random_bytes(&mut Rng::new(1), bytes), ..put(key, "") }
 }
 
 pub(super) async fn compact(kv: &mut KvClient) {
-    let header = kv.range(get("none")).await.expect("is read").into_inner().header;
-    let revision = header.expect("it has one").revision;
-    kv.compact(pb::CompactionRequest { revision, physical: true }).await.expect("is compacted");
+    let header = read(kv, get("none")).await.header;
+    compact_to(kv, header.expect("it has one").revision).await;
 }
 
 /// Overwrites up to 2 MB of data with values that are `bytes` long, and compacts after each 6 MB.
@@ -93,8 +95,7 @@ async fn a_cluster_on_64_mib_takes_writes_across_kills() {
     for bytes in [1_500_000, 100_000].repeat(7) {
         churn(&mut kv, bytes, 1).await;
         cluster.kill(follower);
-        cluster.start(follower);
-        cluster.wait_until_ready().await.expect("they answer");
+        cluster.run_missing().await;
     }
     catches_up(&cluster, follower, &mut kv).await;
     was_never_full(&cluster);
@@ -111,14 +112,10 @@ async fn a_snapshot_from_a_large_volume_fits_on_a_small_one() {
     (0..2).for_each(|at| cluster.start(at));
     cluster.wait_until_ready().await.expect("they answer");
     let mut kv = cluster.kv(0).await;
-    let value = noise("key", 1_500_000);
-    for _ in 0..24 {
-        kv.put(value.clone()).await.expect("is put");
-    }
+    put_all(&mut kv, vec![noise("key", 1_500_000); 24]).await;
     compact(&mut kv).await;
     // Wait for checkpoints after the compaction: an older one would not fit the small volume.
-    let mut maintenance = pb::MaintenanceClient::new(cluster.channel(0).await);
-    let status = maintenance.status(pb::StatusRequest {}).await.expect("it answers").into_inner();
+    let status = cluster.status(0).await;
     let begun = Instant::now();
     while (0..2).any(|at| checkpoint_index(&cluster, at) <= status.raft_applied_index) {
         assert!(begun.elapsed() < cluster.patience, "{}", cluster.log_excerpt(0));
@@ -142,8 +139,7 @@ async fn a_small_store_takes_large_puts_on_a_nearly_full_volume() {
     let mut server = Server::prepare("nearly-full", &[]);
     let volume = server.layout.data_dir(0);
     let Some(_small) = Small::mount(&volume, 1024) else { return skipped(MAY_NOT_MOUNT) };
-    let mut fill = Command::new("fallocate");
-    assert!(fill.args(["-l", "880M"]).arg(volume.join("other")).status().expect("runs").success());
+    assert!(works(Command::new("fallocate").args(["-l", "880M"]).arg(volume.join("other"))));
     server.restart().await;
     churn(&mut server.kv().await, 1_500_000, 2).await;
     was_never_full(&server);
@@ -157,9 +153,7 @@ async fn a_replaced_member_shortens_its_former_log_and_a_salvage_still_gets_ever
     let Some(_small) = Small::mount(&volume, 160) else { return skipped(MAY_NOT_MOUNT) };
     cluster.run_missing().await;
     let mut kv = cluster.kv(0).await;
-    for nth in 0..40 {
-        kv.put(noise(&format!("key-{nth}"), 1_000_000)).await.expect("is put");
-    }
+    put_all(&mut kv, (0..40).map(|nth| noise(&format!("key-{nth}"), 1_000_000))).await;
     cluster.says(2, "saved snapshot").await;
     catches_up(&cluster, 2, &mut kv).await;
     cluster.kill(2);
@@ -169,9 +163,7 @@ async fn a_replaced_member_shortens_its_former_log_and_a_salvage_still_gets_ever
     // The volume is one MiB too small for a second copy of the files.
     let mebibytes = (2 * (bytes_in(&member.join("snap/db")) + bytes_in(&member.join("wal")))) >> 20;
     let size = format!("remount,size={}m", mebibytes - 1);
-    assert!(
-        Command::new("mount").args(["-o", &size]).arg(&volume).status().expect("runs").success()
-    );
+    assert!(works(Command::new("mount").args(["-o", &size]).arg(&volume)));
 
     cluster.start(2);
     cluster.says(2, "too small for two copies").await;
@@ -212,14 +204,14 @@ async fn a_restore_fits_its_volume_and_a_tiny_one_is_refused() {
     let advice = ["is too small", "at least 64 MiB"];
     has_all(&run("util", &restore).1, &advice);
     std::fs::remove_dir_all(data.join("member")).expect("it has the mark of the restore");
-    has_all(&server.refuses(), &advice);
+    server.refuses(&advice);
     drop(tiny);
     let _small = Small::mount(&data, 64).expect("it has worked before");
     util(&restore);
     server.layout.flags.push("--name=default".into());
     server.restart().await;
     let mut kv = server.kv().await;
-    assert_eq!(kv.range(get("a")).await.expect("is read").into_inner().count, 1);
+    assert_eq!(read(&kv, get("a")).await.count, 1);
     churn(&mut kv, 500_000, 2).await;
 }
 
@@ -244,20 +236,16 @@ async fn a_full_disk_refuses_puts_until_keys_are_deleted() {
     assert_eq!(status.message(), "etcdserver: mvcc: database space exceeded");
     assert!(acknowledged > 100, "only {acknowledged} values fit");
     let counted = pb::RangeRequest { count_only: true, ..range("large-", "large.") };
-    let answer = kv.range(counted.clone()).await.expect("reads go on").into_inner();
-    assert_eq!(answer.count, acknowledged);
+    assert_eq!(read(&kv, counted.clone()).await.count, acknowledged, "reads go on");
     for _ in 0..20 {
         let answer = kv.delete_range(delete("large-000")).await.expect("deletes go on");
         assert!(answer.into_inner().deleted <= 1);
     }
     server.kill_and_restart().await;
     let mut kv = server.kv().await;
-    let answer = kv.range(counted).await.expect("reads go on").into_inner();
-    assert_eq!(answer.count, acknowledged - 1, "nothing acknowledged is lost");
-    let answer = kv.range(get("large-001")).await.expect("reads go on").into_inner();
-    assert_eq!(answer.kvs[0].value, large.value);
-    let all = pb::DeleteRangeRequest { range_end: "large.".into(), ..delete("large-") };
-    kv.delete_range(all).await.expect("deletes go on");
+    assert_eq!(read(&kv, counted).await.count, acknowledged - 1, "nothing acknowledged is lost");
+    assert_eq!(read(&kv, get("large-001")).await.kvs[0].value, large.value);
+    kv.delete_range(delete_range("large-", "large.")).await.expect("deletes go on");
     compact(&mut kv).await;
     within(server.patience, "there is room", async || kv.put(put("a", "1")).await.is_ok()).await;
 }
@@ -269,7 +257,6 @@ async fn root_writes_into_the_reserved_blocks_of_ext4() {
     let (image, at) = (server.layout.dir.join("image"), server.layout.data_dir(0));
     fs::create_dir_all(&at).expect("is made");
     fs::File::create(&image).and_then(|file| file.set_len(256 << 20)).expect("is made");
-    let works = |command: &mut Command| command.output().is_ok_and(|out| out.status.success());
     if !works(Command::new("mkfs.ext4").args(["-q", "-b", "4096", "-m", "45"]).arg(&image))
         || !works(Command::new("mount").args(["-o", "loop"]).args([&image, &at]))
     {

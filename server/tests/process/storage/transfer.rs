@@ -6,7 +6,7 @@ use holdfast_core::support::rng::Rng;
 use pb::KvClient;
 
 use crate::proto::etcdserverpb as pb;
-use crate::rig::{Cluster, http_get, put, put_patiently, random_bytes, range};
+use crate::rig::{Cluster, put, put_patiently, random_bytes, range, read};
 
 const VALUES: u64 = 45;
 const VALUE_BYTES: u64 = 1 << 19;
@@ -41,11 +41,10 @@ async fn a_killed_receiver_gets_only_the_rest_of_its_snapshot() {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     cluster.kill(2);
-    cluster.start(2);
-    let mut kv = KvClient::new(cluster.wait_until_ready().await.expect("it starts").remove(2));
-    let keys = kv.range(pb::RangeRequest { count_only: true, ..range("key-", "key.") }).await;
-    assert_eq!(keys.expect("they are counted").into_inner().count as u64, VALUES + 10);
-    let page = http_get(cluster.layout.ports[2].0, "/metrics");
+    let kv = KvClient::new(cluster.run_missing().await.remove(2));
+    let keys = read(&kv, pb::RangeRequest { count_only: true, ..range("key-", "key.") }).await;
+    assert_eq!(keys.count as u64, VALUES + 10);
+    let page = cluster.page(2, "/metrics");
     let lines = page.lines().filter(|line| line.starts_with("etcd_network_peer_received_bytes"));
     let received: u64 = lines.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).sum();
     assert!((1..total * 3 / 4).contains(&received), "{received} of {total} bytes");

@@ -10,8 +10,7 @@ use pb::request_op::Request::{RequestPut, RequestRange};
 use pb::{KvClient, LeaseClient};
 use tonic::transport::Channel;
 
-use crate::api::edges::keep_alive;
-use crate::api::streams::{Watching, watch};
+use crate::api::streams::{Renewing, Watching, watch};
 use crate::proto::etcdserverpb as pb;
 use crate::rig::{Server, ctl, delete, get, has_all, http_get, put, txn};
 
@@ -104,7 +103,7 @@ pub(crate) async fn load(channels: &[Channel], ports: &[u16]) {
         let id = 100 + at as i64;
         let asked = pb::LeaseGrantRequest { id, ttl: 60 };
         LeaseClient::new(channel.clone()).lease_grant(asked).await.expect("is granted");
-        keep_alive(channel, id).await;
+        Renewing::open(channel, "", id).await.next().await;
         http_get(ports[at], "/readyz");
     }
 }
@@ -247,7 +246,7 @@ async fn the_log_the_metrics_and_the_status_have_holdfasts_own_version() {
     let status = ctl(&server, &["endpoint", "status", "-w", "json"]);
     has_all(&status, &[&format!(r#""HoldfastVersion":"{version}""#), r#""version":"3.7."#]);
     has_all(&ctl(&server, &["endpoint", "status", "-w", "table"]), &["HOLDFAST VERSION", version]);
-    let metrics = http_get(server.layout.ports[0].0, "/metrics");
+    let metrics = server.page("/metrics");
     has_all(&metrics, &[&format!(r#"holdfast_version{{version="{version}"}} 1"#)]);
     has_all(&server.said(), &[&format!(r#""holdfast_version":"{version}""#)]);
 }

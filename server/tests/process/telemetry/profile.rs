@@ -4,7 +4,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::proto::etcdserverpb::request_op::Request;
-use crate::rig::{Server, http_get, put, txn};
+use crate::rig::{Server, has_all, http_get, lossy, offset_of, put, txn};
 
 /// The whole response. Its body need not be text.
 async fn ask(port: u16, path: &str) -> Vec<u8> {
@@ -16,15 +16,11 @@ async fn ask(port: u16, path: &str) -> Vec<u8> {
     answer
 }
 
-fn has(bytes: &[u8], part: &str) -> bool {
-    bytes.windows(part.len()).any(|window| window == part.as_bytes())
-}
-
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_profile_names_what_a_member_is_busy_with() {
     let server = Server::start("profile", &["--enable-pprof"]).await;
-    let port = server.layout.ports[0].0;
+    let port = server.port();
     let kv = server.kv().await;
     // A profile samples CPU time, so large transactions keep the driver busy.
     let txn = txn((0..128).map(|key: u32| Request::RequestPut(put(&key.to_string(), "1"))));
@@ -44,12 +40,11 @@ async fn a_profile_names_what_a_member_is_busy_with() {
         let (one, other) = tokio::join!(ask(port, path), ask(port, path));
         let is_first = one.starts_with(b"HTTP/1.1 200");
         let (profile, second) = if is_first { (one, other) } else { (other, one) };
-        let text = String::from_utf8_lossy(&second);
-        assert!(text.contains("another profile is being made"), "{text}");
+        has_all(&lossy(&second), &["another profile is being made"]);
         for part in ["HTTP/1.1 200", "application/octet-stream", "nanoseconds"] {
-            assert!(has(&profile, part), "{part}: {}", String::from_utf8_lossy(&profile));
+            assert!(offset_of(&profile, part).is_some(), "{part}: {}", lossy(&profile));
         }
-        if has(&profile, "holdfast_member::driver") {
+        if offset_of(&profile, "holdfast_member::driver").is_some() {
             break;
         }
         assert!(left > 0, "{}", String::from_utf8_lossy(&profile));
@@ -61,7 +56,7 @@ async fn a_profile_names_what_a_member_is_busy_with() {
 #[tokio::test]
 async fn profiles_are_served_only_if_they_are_enabled() {
     let server = Server::start("profile-pages", &["--enable-pprof"]).await;
-    let port = server.layout.ports[0].0;
+    let port = server.port();
     for (path, status, text) in [
         ("", 200, "href=\"profile?seconds=10\""),
         ("/", 200, "goroutine: the process has no goroutines"),
@@ -76,5 +71,5 @@ async fn profiles_are_served_only_if_they_are_enabled() {
         assert!(answer.starts_with(&head) && answer.contains(text), "{path}: {answer}");
     }
     let usual = Server::start("profile-none", &[]).await;
-    assert!(http_get(usual.layout.ports[0].0, "/debug/pprof/").starts_with("HTTP/1.1 404"));
+    assert!(usual.page("/debug/pprof/").starts_with("HTTP/1.1 404"));
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use crate::proto::etcdserverpb::request_op::Request;
-use crate::rig::{Server, delete, get, put, range, txn};
+use crate::rig::{Server, delete, get, put, put_all, range, read, txn};
 
 /// Returns the first log line with this message and this text. The call is repeated until there is
 /// one, because a starting member may have reached its limit of such lines per second.
@@ -40,12 +40,8 @@ async fn slow_calls_are_logged_in_etcd_s_words() {
     let server = Server::start("slow-calls", &flags).await;
     assert!(!server.said().contains("no effect"), "{}", server.said());
     let kv = server.kv().await;
-    let write = async || {
-        kv.clone().put(put("of \"put\"\n", "secret")).await.expect("is put");
-    };
-    let read = async || {
-        kv.clone().range(range("of ", "of!")).await.expect("is read");
-    };
+    let write = async || put_all(&mut kv.clone(), [put("of \"put\"\n", "secret")]).await;
+    let list = async || drop(read(&kv, range("of ", "of!")).await);
 
     let stats = line(&server, "request stats", "KV/Put", &write).await;
     let mut wanted = [
@@ -66,13 +62,13 @@ async fn slow_calls_are_logged_in_etcd_s_words() {
     assert_eq!(stats["request content"], r#"key:"of \"put\"\n" value_size:6"#);
     assert_eq!([&stats["request count"], &stats["request size"]], [&json!(1), &json!(19)]);
     assert!(stats["remote"].as_str().is_some_and(|remote| remote.starts_with("127.0.0.1:")));
-    let stats = line(&server, "request stats", "range_end", &read).await;
+    let stats = line(&server, "request stats", "range_end", &list).await;
     assert_eq!([&stats["request count"], &stats["response count"]], [&json!(0), &json!(1)]);
 
     let apply = line(&server, "apply request took too long", "put:<", &write).await;
     assert_eq!(keys(&apply), ["expected-duration", "prefix", "request", "response", "took"]);
     assert_eq!(apply["request"], r#"put:<key:"of \"put\"\n">"#);
-    let apply = line(&server, "apply request took too long", "range_end", &read).await;
+    let apply = line(&server, "apply request took too long", "range_end", &list).await;
     assert_eq!([&apply["expected-duration"], &apply["prefix"]], ["1ns", "read-only range "]);
     assert_eq!(apply["request"], r#"key:"of " range_end:"of!""#);
     let response = apply["response"].as_str().expect("a text");

@@ -31,9 +31,8 @@ async fn collect(listener: TcpListener, requests: mpsc::UnboundedSender<ExportRe
                         bytes.extend_from_slice(&piece);
                         body.flow_control().release_capacity(piece.len()).expect("it was received");
                     }
-                    requests
-                        .send(ExportRequest::decode(&bytes[5..]).expect("is one"))
-                        .expect("is read");
+                    let export = ExportRequest::decode(&bytes[5..]).expect("is one");
+                    requests.send(export).expect("is read");
                     let response = Response::builder().header("content-type", "application/grpc");
                     let response = response.body(()).expect("is valid");
                     let mut answer = respond.send_response(response, false).expect("it waits");
@@ -67,10 +66,7 @@ async fn next(
         for part in request.resource_spans {
             let attributes = part.resource.expect("it has names").attributes;
             let text = |at: usize| attributes[at].value.clone().and_then(|value| value.value);
-            assert_eq!(
-                (text(0), text(1)),
-                (Some(Value::Text("m".into())), Some(Value::Text("1".into())))
-            );
+            assert_eq!([text(0), text(1)], ["m", "1"].map(|it| Some(Value::Text(it.into()))));
             waiting.extend(part.scope_spans.into_iter().flat_map(|scope| scope.spans));
         }
     }
@@ -124,9 +120,6 @@ async fn calls_go_on_without_the_collector() {
     let flags =
         ["--enable-distributed-tracing", &address, "--distributed-tracing-sampling-rate=1000000"];
     let server = Server::start("spans-none", &flags).await;
-    let mut kv = server.kv().await;
-    for _ in 0..100 {
-        kv.put(put("a", "1")).await.expect("is put");
-    }
+    server.put_all(vec![put("a", "1"); 100]).await;
     server.says("the collector of traces takes no spans").await;
 }

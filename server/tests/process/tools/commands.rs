@@ -9,11 +9,10 @@ use holdfast_cli::ctl::commands::check;
 use holdfast_cli::ctl::settings::Settings;
 use holdfast_cli::ctl::{Session, command_line};
 use holdfast_host::discovery::dns::NAME_SERVER;
-use pb::MaintenanceClient;
 
 use crate::proto::etcdserverpb as pb;
 use crate::rig::name_server::NameServer;
-use crate::rig::{Server, get, holdfast, printed, range, read, until_count};
+use crate::rig::{Server, get, holdfast, lossy, parsed, printed, range, read, until_count};
 
 /// The exit code, and what was printed to standard output and to standard error.
 fn ctl(server: &Server, args: &[&str], input: &str) -> (Option<i32>, String, String) {
@@ -25,8 +24,7 @@ fn ctl(server: &Server, args: &[&str], input: &str) -> (Option<i32>, String, Str
     let _ = stdin.write_all(input.as_bytes());
     drop(stdin);
     let output = child.wait_with_output().expect("it ends");
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    (output.status.code(), text(&output.stdout), text(&output.stderr))
+    (output.status.code(), lossy(&output.stdout), lossy(&output.stderr))
 }
 
 #[tokio::test]
@@ -53,12 +51,8 @@ async fn ctl_prints_the_refusals_of_a_member() {
         let wanted = (Some(1), String::new(), format!("Error: {sentence}\n"));
         assert_eq!(ctl(&server, args, input), wanted, "{args:?}");
     }
-    let nothing = ctl(&server, &["get", "b", "a"], "");
-    assert_eq!(
-        nothing,
-        (Some(0), String::new(), String::new()),
-        "a range that is empty is no error"
-    );
+    // A range that is empty is no error.
+    done(&server, "get b a", "");
     let told = ctl(&server, &["lease", "timetolive", "4d"], "");
     assert_eq!(told.1, "lease 000000000000004d already expired\n");
 }
@@ -68,32 +62,28 @@ async fn ctl_prints_the_refusals_of_a_member() {
 async fn ctl_runs_the_maintenance_commands() {
     let server = Server::start("ctl-maintenance", &[]).await;
     let url = server.layout.client_url(0);
-    let nothing = (Some(0), String::new(), String::new());
-    assert_eq!(ctl(&server, &["alarm", "list"], ""), nothing);
-    let mut client = MaintenanceClient::new(server.channel().await);
+    done(&server, "alarm list", "");
+    let mut client = server.maintenance(0).await;
     let action = pb::alarm_request::AlarmAction::Activate.into();
     let request = pb::AlarmRequest { action, member_id: 7, alarm: 1 };
     client.alarm(request).await.expect("is raised");
-    let line = "memberID:7 alarm:NOSPACE\n".to_owned();
-    assert_eq!(ctl(&server, &["alarm", "list"], ""), (Some(0), line.clone(), String::new()));
+    let line = "memberID:7 alarm:NOSPACE\n";
+    done(&server, "alarm list", line);
     let json = ctl(&server, &["alarm", "list", "-w", "json"], "").1;
     assert!(json.ends_with("\"alarms\":[{\"memberID\":7,\"alarm\":1}]}\n"), "{json}");
-    assert_eq!(ctl(&server, &["alarm", "disarm"], ""), (Some(0), line, String::new()));
-    assert_eq!(ctl(&server, &["alarm", "disarm"], ""), nothing);
+    done(&server, "alarm disarm", line);
+    done(&server, "alarm disarm", "");
     let told = ctl(&server, &["defrag"], "");
     let begin = format!("Finished defragmenting etcd member[{url}]. took ");
     assert!(told.0 == Some(0) && told.1.starts_with(&begin), "{told:?}");
     ctl(&server, &["put", "alice", "0"], "");
     let hash = client.hash_kv(pb::HashKvRequest { revision: 2 }).await.expect("is answered");
-    let line = format!("{url}, {}, 2\n", hash.into_inner().hash);
-    assert_eq!(ctl(&server, &["endpoint", "hashkv"], ""), (Some(0), line, String::new()));
-    let file = server.layout.data_dir(0).with_extension("snapshot");
-    let path = file.to_string_lossy().into_owned();
+    done(&server, "endpoint hashkv", &format!("{url}, {}, 2\n", hash.into_inner().hash));
+    let path = server.path("saved.snapshot");
     let told = ctl(&server, &["snapshot", "save", &path], "");
     let line = format!("Snapshot saved at {path}\nServer version 3.7.0\n");
     assert_eq!((told.0, told.1), (Some(0), line));
-    let logged = told.2.lines().map(|line| serde_json::from_str(line).expect("it is JSON"));
-    let logged: Vec<_> = logged.map(|line: serde_json::Value| line["msg"].clone()).collect();
+    let logged = Vec::from_iter(told.2.lines().map(|line| parsed(line)["msg"].take()));
     let of_etcdctl = [
         "created temporary db file",
         "opened snapshot stream; downloading",
@@ -103,7 +93,7 @@ async fn ctl_runs_the_maintenance_commands() {
         "saved",
     ];
     assert_eq!(logged, of_etcdctl);
-    let saved = std::fs::read(&file).expect("is there");
+    let saved = std::fs::read(&path).expect("is there");
     assert_eq!(saved.len() % 512, 32);
     fails(&server, "move-leader 1", 1, "etcdserver: bad leader transferee");
     fails(&server, "move-leader", 128, "move-leader command needs 1 argument");
@@ -118,11 +108,8 @@ async fn ctl_holds_a_lock_for_a_command_and_gives_it_back() {
     let script = "echo $ETCD_LOCK_KEY; exit 3";
     let told = ctl(&server, &["lock", "door", "--", "sh", "-c", script], "");
     assert!(told.1.starts_with("door/") && told.0 == Some(3), "{told:?}");
-    let mut kv = server.kv().await;
-    let key = told.1.trim_end().to_owned();
-    assert_eq!(kv.range(get(&key)).await.expect("is read").into_inner().count, 0);
-    let told = ctl(&server, &["lock", "door", "true"], "");
-    assert_eq!(told, (Some(0), String::new(), String::new()));
+    assert_eq!(server.read(get(told.1.trim_end())).await.count, 0);
+    done(&server, "lock door true", "");
 }
 
 #[tokio::test]
@@ -242,14 +229,11 @@ fn fails(server: &Server, line: &str, code: i32, sentence: &str) {
 async fn ctl_check_writes_its_keys_and_deletes_them_again() {
     let server = Server::start("ctl-check", &[]).await;
     let url = server.layout.client_url(0);
-    let (code, said, why) = ctl(&server, &["check", "perf", "--load", "xs"], "");
-    let unknown = "Error: unknown load option xs\n";
-    assert_eq!((code, said.as_str(), why.as_str()), (Some(4), "", unknown));
+    fails(&server, "check perf --load xs", 4, "unknown load option xs");
     ctl(&server, &["put", "/etcdctl-check-perf/a\"", "1"], "");
-    let told = ctl(&server, &["check", "perf"], "");
-    let text = "Error: prefix \"/etcdctl-check-perf/\" has keys. Delete with 'etcdctl del --prefix \
-                /etcdctl-check-perf/' first\n";
-    assert_eq!(told, (Some(3), String::new(), text.to_owned()));
+    let text = "prefix \"/etcdctl-check-perf/\" has keys. Delete with 'etcdctl del --prefix \
+                /etcdctl-check-perf/' first";
+    fails(&server, "check perf", 3, text);
     let scale = ["check", "datascale", "--prefix=scale/", "--auto-compact", "--auto-defrag"];
     let (code, said, why) = ctl(&server, &scale, "");
     assert_eq!((code, why.as_str()), (Some(0), ""), "{said}");
@@ -273,7 +257,7 @@ async fn ctl_check_writes_its_keys_and_deletes_them_again() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn ctl_finds_its_endpoints_by_dns() {
     let server = Server::start("ctl-dns", &[]).await;
-    let port = server.layout.ports[0].0;
+    let port = server.port();
     let names = NameServer::start(&[
         ("_etcd-client._tcp.one.test", 0, 0, port, "localhost"),
         ("_etcd-client-b._tcp.one.test", 0, 0, port, "localhost"),
@@ -330,8 +314,7 @@ async fn ctl_get_prints_the_same_with_and_without_stream() {
             assert!(told.0 == Some(0) && (options == ["none"] || told.1.contains('k')), "{told:?}");
         }
     }
-    let told = ctl(&server, &["get", "--prefix", "k", "--order=DESCEND", "--stream"], "");
-    let text = "Error: rpc error: code = Unimplemented desc = RangeStream does not support custom \
-                sort orders\n";
-    assert_eq!(told, (Some(1), String::new(), text.to_owned()));
+    let text =
+        "rpc error: code = Unimplemented desc = RangeStream does not support custom sort orders";
+    fails(&server, "get --prefix k --order=DESCEND --stream", 1, text);
 }

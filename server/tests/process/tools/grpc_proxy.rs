@@ -4,12 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use holdfast_cli::ctl::client::Client;
 use holdfast_cli::ctl::from_flags;
-use holdfast_client::client::Queue;
 use holdfast_client::keeper::{Keeper, Renewal};
 use holdfast_client::watches::Watches;
-use holdfast_jepsen::client;
-use holdfast_jepsen::harness::{Authority, Signal};
+use holdfast_jepsen::harness::Signal;
 use pb::request_op::Request;
 use pb::watch_request::RequestUnion;
 use pb::{AuthClient, KvClient, LeaseClient, MaintenanceClient};
@@ -21,13 +20,14 @@ use tonic::Code;
 use tonic::codegen::tokio_stream;
 use tonic::transport::Endpoint;
 
-use crate::api::streams::{Watching, watch};
+use crate::api::streams::{self, Renewing, Watching, watch};
 use crate::cluster::members::requiring;
 use crate::proto::{etcdserverpb as pb, v3electionpb as epb, v3lockpb as lpb};
 use crate::rig::{
-    self, Server, blocking_poll, get, has_all, http_get, put, refused, run, until_page,
+    self, Server, blocking_poll, ctl_at, ctl_lines, fails, get, has_all, http_get, put, put_all,
+    range, refused, succeeds, until_page,
 };
-use crate::security::users::{log_in, populate, with};
+use crate::security::users::{as_root, log_in, populate, with};
 use crate::tools::proxies::Proxy;
 
 const PATIENCE: Duration = Duration::from_secs(40);
@@ -39,16 +39,28 @@ async fn started(name: &str, endpoint: &str, flags: &[&str]) -> Proxy {
     proxy
 }
 
-/// Runs `holdfast ctl` through a proxy. Returns its output, and whether it succeeded.
-fn ctl(proxy: &Proxy, args: &[&str]) -> (String, bool) {
-    let (well, said) = run("ctl", &[args, &["--endpoints", &proxy.address()]].concat());
-    (said, well)
+/// Starts a member, and a proxy with these flags in front of it.
+async fn fronted(name: &str, flags: &[&str]) -> (Server, Proxy) {
+    let server = Server::start(name, &["--bcrypt-cost=4"]).await;
+    let proxy = started(&format!("{name}-front"), &server.client_url(0), flags).await;
+    (server, proxy)
+}
+
+/// Runs `holdfast ctl` through a proxy. Returns whether it succeeded, and its output.
+fn ctl(proxy: &Proxy, args: &[&str]) -> (bool, String) {
+    ctl_at(&proxy.address(), args)
+}
+
+/// The client of `holdfast ctl` for a user with the password `pw`.
+async fn client_of(proxy: &Proxy, user: &str) -> Client {
+    let flags = [format!("--endpoints={}", proxy.address()), format!("--user={user}:pw")];
+    from_flags::client(flags.map(String::into_bytes).to_vec()).await.expect("they fit")
 }
 
 /// Runs `holdfast ctl` through a proxy until the output contains `text`.
 fn ctl_until(proxy: &Proxy, args: &[&str], text: &str) -> String {
     blocking_poll(&format!("{args:?} says {text:?}"), || {
-        let (said, _) = ctl(proxy, args);
+        let (_, said) = ctl(proxy, args);
         (said.contains(text), said)
     })
 }
@@ -56,12 +68,8 @@ fn ctl_until(proxy: &Proxy, args: &[&str], text: &str) -> String {
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn clients_of_a_proxy_see_only_the_keys_of_its_namespace() {
-    let server = Server::start("proxy-space", &[]).await;
-    let mut proxy =
-        started("proxy-space-front", &server.client_url(0), &["--namespace=app/"]).await;
-    let ok = |args: &[&str], expected: &str| {
-        assert_eq!(ctl(&proxy, args), (expected.to_owned(), true), "{args:?}");
-    };
+    let (server, mut proxy) = fronted("proxy-space", &["--namespace=app/"]).await;
+    let ok = |args: &[&str], expected: &str| assert_eq!(succeeds(ctl(&proxy, args)), expected);
     ok(&["put", "a", "1"], "OK\n");
     ok(&["put", "b", "2"], "OK\n");
     ok(&["get", "", "--from-key"], "a\n1\nb\n2\n");
@@ -70,11 +78,9 @@ async fn clients_of_a_proxy_see_only_the_keys_of_its_namespace() {
     ok(&["get", "a", "--consistency=s"], "a\n3\n");
     ok(&["del", "b"], "1\n");
     ok(&["lock", "door", "echo", "in"], "in\n");
-    let (said, well) = ctl(&proxy, &["member", "list", "-w", "fields"]);
-    assert!(well && said.contains("\"ClientURL\" : \"127.0.0.1:23790\""), "{said}");
-    let mut direct = server.kv().await;
-    let all = pb::RangeRequest { range_end: "\0".into(), ..get("\0") };
-    let found = direct.range(all).await.expect("it serves").into_inner().kvs;
+    let members = succeeds(ctl(&proxy, &["member", "list", "-w", "fields"]));
+    has_all(&members, &["\"ClientURL\" : \"127.0.0.1:23790\""]);
+    let found = server.read(range("\0", "\0")).await.kvs;
     let keys: Vec<&[u8]> = found.iter().map(|pair| &pair.key[..]).collect();
     assert_eq!(keys, [b"app/a"]);
     let port = proxy.cluster.layout.ports[0].0;
@@ -103,12 +109,9 @@ fn is_beyond<T: std::fmt::Debug>(result: Result<T, tonic::Status>, area: &str) {
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_namespace_refuses_the_calls_that_concern_the_whole_cluster() {
-    let server = Server::start("proxy-whole", &[]).await;
-    let proxy = started("proxy-whole-front", &server.client_url(0), &["--namespace=app/"]).await;
-    for value in ["old", "new"] {
-        server.kv().await.put(put("other", value)).await.expect("is put");
-    }
-    let file = proxy.cluster.layout.dir.join("copy.db").display().to_string();
+    let (server, proxy) = fronted("proxy-whole", &["--namespace=app/"]).await;
+    server.put_all([put("other", "old"), put("other", "new")]).await;
+    let file = proxy.cluster.path("copy.db");
     let save = ["snapshot", "save", &file];
     for (args, area) in [
         (&save[..], "snapshots"),
@@ -117,16 +120,14 @@ async fn a_namespace_refuses_the_calls_that_concern_the_whole_cluster() {
         (&["member", "add", "new", "--learner", "--peer-urls=http://127.0.0.1:1"], "members"),
         (&["role", "list"], "users"),
     ] {
-        let (said, well) = ctl(&proxy, args);
-        assert!(!well && said.contains(&format!("--namespace-allow={area}")), "{args:?}: {said}");
+        fails(ctl(&proxy, args), &format!("--namespace-allow={area}"));
     }
-    let channel = client::channel(&proxy.cluster.layout.client_url(0)).await.expect("it listens");
+    let channel = proxy.channel().await;
     let raise = pb::AlarmRequest { action: 1, member_id: 1, alarm: 1 };
     is_beyond(MaintenanceClient::new(channel.clone()).alarm(raise).await, "maintenance");
     assert_eq!(rig::ctl(&server, &["get", "other", "--rev=2"]), "other\nold\n");
     for args in [&["endpoint", "health"], &["endpoint", "status"], &["auth", "status"]] {
-        let (said, well) = ctl(&proxy, args);
-        assert!(well, "{args:?}: {said}");
+        succeeds(ctl(&proxy, args));
     }
 
     // Kubernetes' API server announces each compaction.
@@ -138,16 +139,15 @@ async fn a_namespace_refuses_the_calls_that_concern_the_whole_cluster() {
 
     let flags = ["--namespace=app/", "--namespace-allow=snapshots,compaction"];
     let open = started("proxy-whole-open", &server.client_url(0), &flags).await;
-    assert!(ctl(&open, &save).1 && ctl(&open, &["compact", "4"]).1);
-    assert!(!ctl(&open, &["role", "list"]).1, "the other areas stay closed");
+    assert!(ctl(&open, &save).0 && ctl(&open, &["compact", "4"]).0);
+    assert!(!ctl(&open, &["role", "list"]).0, "the other areas stay closed");
 }
 
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_lease_does_not_lead_out_of_a_namespace() {
-    let server = Server::start("proxy-leases", &[]).await;
-    let proxy = started("proxy-leases-front", &server.client_url(0), &["--namespace=app/"]).await;
-    let channel = client::channel(&proxy.cluster.layout.client_url(0)).await.expect("it listens");
+    let (server, proxy) = fronted("proxy-leases", &["--namespace=app/"]).await;
+    let channel = proxy.channel().await;
     let (mut kv, mut leases) = (KvClient::new(channel.clone()), LeaseClient::new(channel.clone()));
     let (empty, own, shared, foreign) = (1, 2, 3, 4);
     for id in [empty, own, shared, foreign] {
@@ -155,13 +155,8 @@ async fn a_lease_does_not_lead_out_of_a_namespace() {
     }
     let on = |lease, key: &str| pb::PutRequest { lease, ..put(key, "1") };
     // The proxy remembers a lease of this size, and must still check its revocation.
-    for key in 0..70 {
-        kv.put(on(shared, &format!("k{key}"))).await.expect("it has no foreign key yet");
-    }
-    kv.put(on(own, "a")).await.expect("is put");
-    let mut direct = server.kv().await;
-    direct.put(on(shared, "app")).await.expect("is put");
-    direct.put(on(foreign, "other")).await.expect("is put");
+    put_all(&mut kv, (0..70).map(|key| on(shared, &format!("k{key}"))).chain([on(own, "a")])).await;
+    server.put_all([on(shared, "app"), on(foreign, "other")]).await;
 
     is_beyond(leases.lease_revoke(pb::LeaseRevokeRequest { id: foreign }).await, "leases");
     is_beyond(leases.lease_revoke(pb::LeaseRevokeRequest { id: shared }).await, "leases");
@@ -185,7 +180,7 @@ async fn a_lease_does_not_lead_out_of_a_namespace() {
     is_beyond(elections.proclaim(proclaim(moved)).await, "leases");
     elections.proclaim(proclaim(leader)).await.expect("it leads");
     for args in [&["lease", "keep-alive", "--once"][..], &["lease", "timetolive"]] {
-        let well = ["1", "2", "3", "4"].map(|id| ctl(&proxy, &[args, &[id]].concat()).1);
+        let well = ["1", "2", "3", "4"].map(|id| ctl(&proxy, &[args, &[id]].concat()).0);
         assert_eq!(well, [true, true, true, false], "{args:?}");
     }
     let renewals = [foreign, own].map(|id| pb::LeaseKeepAliveRequest { id });
@@ -195,8 +190,7 @@ async fn a_lease_does_not_lead_out_of_a_namespace() {
         alive.insert((answer.id, answer.ttl > 0));
     }
     assert_eq!(alive, BTreeSet::from([(foreign, false), (own, true)]));
-    let listed = leases.lease_leases(pb::LeaseLeasesRequest {}).await.expect("is listed");
-    let listed: BTreeSet<i64> = listed.into_inner().leases.iter().map(|lease| lease.id).collect();
+    let listed = BTreeSet::from_iter(streams::leases(&mut leases).await);
     assert_eq!(listed, BTreeSet::from([empty, own, shared]));
     for id in [empty, own] {
         leases.lease_revoke(pb::LeaseRevokeRequest { id }).await.expect("it has no foreign key");
@@ -207,21 +201,18 @@ async fn a_lease_does_not_lead_out_of_a_namespace() {
     let flags = ["--namespace=app/", "--namespace-allow=leases"];
     let open = started("proxy-leases-open", &server.client_url(0), &flags).await;
     assert_eq!(rig::ctl(&server, &["get", "other"]), "other\n1\n");
-    assert!(ctl(&open, &["lease", "revoke", "4"]).1);
+    assert!(ctl(&open, &["lease", "revoke", "4"]).0);
 }
 
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn watches_are_shared_and_outlive_a_member() {
-    let mut server = Server::start("proxy-watch", &[]).await;
-    let proxy = started("proxy-watch-front", &server.client_url(0), &[]).await;
-    let url = proxy.cluster.layout.client_url(0);
-    let mut kv = KvClient::new(client::channel(&url).await.expect("it listens"));
+    let (mut server, proxy) = fronted("proxy-watch", &[]).await;
+    let mut kv = KvClient::new(proxy.channel().await);
     kv.put(put("a", "1")).await.expect("is put");
     let mut all = Vec::new();
     for start in [0, 2, 3] {
-        let channel = client::channel(&url).await.expect("it listens");
-        let (mut watching, _) = Watching::open(channel, watch("a", start)).await;
+        let (mut watching, _) = Watching::open(proxy.channel().await, watch("a", start)).await;
         if start == 2 {
             assert_eq!(watching.events(1).await, ["r2 put a=1"]);
         }
@@ -241,8 +232,7 @@ async fn watches_are_shared_and_outlive_a_member() {
     }
     // A start revision that was compacted ends the watch.
     direct.compact(pb::CompactionRequest { revision: 4, physical: false }).await.expect("is done");
-    let channel = client::channel(&url).await.expect("it listens");
-    let (mut watching, _) = Watching::open(channel, watch("a", 2)).await;
+    let (mut watching, _) = Watching::open(proxy.channel().await, watch("a", 2)).await;
     let ended = watching.responses.message().await.expect("no error").expect("it is told");
     assert!(ended.canceled && ended.compact_revision == 4, "{ended:?}");
 }
@@ -280,7 +270,7 @@ impl Relay {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn the_log_names_the_endpoints_that_the_members_have_told() {
     let server = Server::start("proxy-sync", &[]).await;
-    let relay = Relay::to(server.layout.ports[0].0).await;
+    let relay = Relay::to(server.port()).await;
     let flags = ["--endpoints-auto-sync-interval=50ms"];
     let proxy = started("proxy-sync-front", &relay.address, &flags).await;
     let line = format!("by autoSync\",\"endpoints\":\"{}\"", server.layout.client_url(0));
@@ -293,10 +283,10 @@ async fn the_log_names_the_endpoints_that_the_members_have_told() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_quiet_watch_does_not_notice_a_new_connection() {
     let server = Server::start("proxy-quiet", &[]).await;
-    let relay = Relay::to(server.layout.ports[0].0).await;
+    let relay = Relay::to(server.port()).await;
     let proxy = started("proxy-quiet-front", &relay.address, &[]).await;
-    let channel = client::channel(&proxy.cluster.layout.client_url(0)).await.expect("it listens");
-    let (mut watching, _) = Watching::open_as(channel, watch("a", 0), requiring).await;
+    let (mut watching, _) =
+        Watching::open_as(proxy.channel().await, watch("a", 0), requiring).await;
     // Longer than the proxy waits for a new leader.
     sleep(Duration::from_secs(6)).await;
     relay.cut();
@@ -308,20 +298,12 @@ async fn a_quiet_watch_does_not_notice_a_new_connection() {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn watches_and_renewals_go_on_after_their_token_has_become_invalid() {
     let server = Server::start("proxy-token", &["--bcrypt-cost=4"]).await;
-    let root = |args: &[&str]| rig::ctl(&server, &[args, &["--user=root:pw"]].concat());
-    let add_ann = || {
-        root(&["user", "add", "ann:pw"]);
-        root(&["user", "grant-role", "ann", "root"]);
-    };
-    root(&["user", "add", "root:pw"]);
-    root(&["auth", "enable"]);
+    let add_ann = || as_root(&server, &["user add ann:pw", "user grant-role ann root"]);
+    as_root(&server, &["user add root:r", "auth enable"]);
     add_ann();
-    let relay = Relay::to(server.layout.ports[0].0).await;
+    let relay = Relay::to(server.port()).await;
     let proxy = started("proxy-token-front", &relay.address, &[]).await;
-    let ann = async || {
-        let flags = [format!("--endpoints={}", proxy.address()), "--user=ann:pw".to_owned()];
-        from_flags::client(flags.map(String::into_bytes).to_vec()).await.expect("they fit")
-    };
+    let ann = async || client_of(&proxy, "ann").await;
     let (watcher, holder, latecomer) = (ann().await, ann().await, ann().await);
     latecomer.connect().await.expect("it logs in");
     let lease = pb::LeaseGrantRequest { id: 7, ttl: 600 };
@@ -331,10 +313,10 @@ async fn watches_and_renewals_go_on_after_their_token_has_become_invalid() {
     watches.created().await.expect("it is permitted");
 
     // A user's tokens end with the user.
-    root(&["user", "delete", "ann"]);
+    as_root(&server, &["user delete ann"]);
     add_ann();
     relay.cut();
-    root(&["put", "a", "1"]);
+    as_root(&server, &["put a 1"]);
     let message = timeout(PATIENCE, watches.next()).await.expect("in time");
     assert_eq!((message.end, message.answer.events.len()), (None, 1));
     let mut late = Watches::new(&latecomer);
@@ -350,33 +332,28 @@ async fn an_open_call_renews_leases_until_its_user_is_deleted() {
     let server = Server::start("proxy-expiry", &["--bcrypt-cost=4", "--auth-token-ttl=3"]).await;
     let proxy = started("proxy-expiry-front", &server.client_url(0), &[]).await;
     populate(&server.channel().await).await;
-    let channel = client::channel(&proxy.cluster.layout.client_url(0)).await.expect("it listens");
+    let channel = proxy.channel().await;
     let bob = log_in(&channel, "bob", "b").await.expect("the right password");
-    let (renewals, queue) = tokio::sync::mpsc::channel(1);
-    let renew = || renewals.try_send(pb::LeaseKeepAliveRequest { id: 7 }).expect("there is room");
-    renew();
-    let answers =
-        LeaseClient::new(channel.clone()).lease_keep_alive(with(&bob, Queue(queue))).await;
-    let mut answers = answers.expect("it opens").into_inner();
-    answers.message().await.expect("the token is valid");
+    let mut renewing = Renewing::open(&channel, &bob, 7).await;
+    renewing.next().await;
     sleep(Duration::from_millis(3_500)).await;
     let read = KvClient::new(channel).range(with(&bob, get("a"))).await;
-    refused(read, Code::Unauthenticated, "etcdserver: invalid auth token");
-    renew();
-    assert!(answers.message().await.expect("the call outlasts its token").is_some());
-    rig::ctl(&server, &["user", "delete", "bob", "--user=root:r"]);
-    renew();
-    refused(answers.message().await, Code::Unauthenticated, "etcdserver: invalid auth token");
+    let invalid = "etcdserver: invalid auth token";
+    refused(read, Code::Unauthenticated, invalid);
+    // The call outlasts its token.
+    renewing.renew(7);
+    renewing.next().await;
+    as_root(&server, &["user delete bob"]);
+    renewing.renew(7);
+    refused(renewing.answers.message().await, Code::Unauthenticated, invalid);
 }
 
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn clients_without_a_login_lose_their_access_when_authentication_begins() {
-    let server = Server::start("proxy-decides", &["--bcrypt-cost=4"]).await;
-    let proxy = started("proxy-decides-front", &server.client_url(0), &[]).await;
-    rig::ctl(&server, &["user", "add", "root:pw"]);
-    rig::ctl(&server, &["user", "grant-role", "root", "root"]);
-    let channel = client::channel(&proxy.cluster.layout.client_url(0)).await.expect("it listens");
+    let (server, proxy) = fronted("proxy-decides", &[]).await;
+    ctl_lines(&server, &["user add root:pw", "user grant-role root root"]);
+    let channel = proxy.channel().await;
     let (mut old, _) = Watching::open(channel.clone(), watch("a/1", 0)).await;
     // This call has no watch left, so no member can end it.
     let (mut idle, _) = Watching::open(channel.clone(), watch("b", 0)).await;
@@ -392,8 +369,7 @@ async fn clients_without_a_login_lose_their_access_when_authentication_begins() 
     let mut kv = KvClient::new(channel.clone());
     let cached = pb::RangeRequest { serializable: true, ..get("a/1") };
     kv.range(cached.clone()).await.expect("is read");
-    rig::ctl(&server, &["put", "other", "1"]);
-    rig::ctl(&server, &["compact", "3"]);
+    ctl_lines(&server, &["put other 1", "compact 3"]);
 
     let enabled =
         AuthClient::new(server.channel().await).auth_enable(pb::AuthEnableRequest {}).await;
@@ -413,19 +389,16 @@ async fn clients_without_a_login_lose_their_access_when_authentication_begins() 
     }
     let end = timeout(PATIENCE, observed.message()).await.expect("in time");
     assert_eq!(end.map_err(|status| status.code()), Err(Code::Unavailable));
-    has_all(&http_get(proxy.cluster.layout.ports[0].0, "/health"), &["200 OK"]);
+    has_all(&proxy.cluster.page(0, "/health"), &["200 OK"]);
 }
 
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_lost_permission_ends_exactly_the_watches_that_needed_it() {
     let server = Server::start("proxy-lost", &["--bcrypt-cost=4"]).await;
-    let root = |line: &str| {
-        rig::ctl(&server, &line.split(' ').chain(["--user=root:pw"]).collect::<Vec<_>>())
-    };
-    root("user add root:pw");
-    root("auth enable");
-    let relay = Relay::to(server.layout.ports[0].0).await;
+    let root = |line: &str| as_root(&server, &[line]);
+    as_root(&server, &["user add root:r", "auth enable"]);
+    let relay = Relay::to(server.port()).await;
     let proxy = started("proxy-lost-front", &relay.address, &[]).await;
     // The watches 1 and 2 of a user share a watch of the proxy. All users watch the same keys.
     let watching = async |user: &str| {
@@ -434,9 +407,8 @@ async fn a_lost_permission_ends_exactly_the_watches_that_needed_it() {
         root(&format!("user grant-role {user} {user}"));
         root(&format!("role grant-permission {user} read a"));
         root(&format!("role grant-permission {user} read b"));
-        let flags = [format!("--endpoints={}", proxy.address()), format!("--user={user}:pw")];
-        let client = from_flags::client(flags.map(String::into_bytes).to_vec()).await;
-        let mut watches = Watches::new(&client.expect("they fit"));
+        let client = client_of(&proxy, user).await;
+        let mut watches = Watches::new(&client);
         assert_eq!(["a", "a", "b"].map(|key| watches.add(watch(key, 0))), [1, 2, 3]);
         watches.created().await.expect("they are permitted");
         watches
@@ -460,7 +432,7 @@ async fn a_lost_permission_ends_exactly_the_watches_that_needed_it() {
     // The proxy learns of this loss only when it resumes its watch.
     proxy.cluster.signal(0, Signal::STOP).expect("it runs");
     relay.cut();
-    until_page(server.layout.ports[0].0, "/metrics", "mvcc_watcher_total 0\n").await;
+    until_page(server.port(), "/metrics", "mvcc_watcher_total 0\n").await;
     root("role revoke-permission bob a");
     root("put a 3");
     proxy.cluster.signal(0, Signal::CONT).expect("it is stopped");
@@ -477,7 +449,7 @@ async fn new_watches_skip_a_member_that_is_silent() {
     let frozen = Server::start("proxy-silent-frozen", &["--max-txn-ops=0"]).await;
     let both = ["--endpoints", &frozen.client_url(0)];
     let proxy = started("proxy-silent-front", &server.client_url(0), &both).await;
-    let channel = client::channel(&proxy.cluster.layout.client_url(0)).await.expect("it listens");
+    let channel = proxy.channel().await;
     let mut members = BTreeSet::new();
     while members.len() < 2 {
         let answer = KvClient::new(channel.clone()).range(get("a")).await.expect("it serves");
@@ -497,9 +469,8 @@ async fn new_watches_skip_a_member_that_is_silent() {
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_thousand_watchers_share_one_watch_at_the_member() {
-    let server = Server::start("proxy-thousand", &[]).await;
-    let proxy = started("proxy-thousand-front", &server.client_url(0), &[]).await;
-    let channel = client::channel(&proxy.cluster.layout.client_url(0)).await.expect("it listens");
+    let (server, proxy) = fronted("proxy-thousand", &[]).await;
+    let channel = proxy.channel().await;
     let mut all = Vec::new();
     for _ in 0..1000 {
         all.push(Watching::open(channel.clone(), watch("a", 0)).await.0);
@@ -508,28 +479,21 @@ async fn a_thousand_watchers_share_one_watch_at_the_member() {
     for watching in &mut all {
         assert_eq!(watching.events(1).await, ["r2 put a=1"]);
     }
-    until_page(server.layout.ports[0].0, "/metrics", "mvcc_watcher_total 1\n").await;
+    until_page(server.port(), "/metrics", "mvcc_watcher_total 1\n").await;
 }
 
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn clients_that_do_not_read_hold_nobody_up() {
-    let server = Server::start("proxy-slow", &[]).await;
-    let proxy = started("proxy-slow-front", &server.client_url(0), &[]).await;
-    let mut direct = server.kv().await;
+    let (server, proxy) = fronted("proxy-slow", &[]).await;
     let value = "x".repeat(1 << 20);
-    for key in 0..20 {
-        direct.put(put(&format!("large/{key}"), &value)).await.expect("is put");
-    }
-    let url = proxy.cluster.layout.client_url(0);
+    server.put_all((0..20).map(|key| put(&format!("large/{key}"), &value))).await;
     let mut unread = Vec::new();
     for _ in 0..6 {
-        let mut kv = KvClient::new(client::channel(&url).await.expect("it listens"));
-        let all = pb::RangeRequest { range_end: "\0".into(), ..get("\0") };
-        let answer = kv.range_stream(all).await;
-        unread.push(answer.expect("it begins"));
+        let mut kv = KvClient::new(proxy.channel().await);
+        unread.push(kv.range_stream(range("\0", "\0")).await.expect("it begins"));
     }
-    let mut kv = KvClient::new(client::channel(&url).await.expect("it listens"));
+    let mut kv = KvClient::new(proxy.channel().await);
     // After some of these reads, the other clients' buffers are full.
     for _ in 0..200 {
         let found = timeout(PATIENCE, kv.range(get("a"))).await;
@@ -541,8 +505,7 @@ async fn clients_that_do_not_read_hold_nobody_up() {
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn many_renewals_at_once_are_all_answered() {
-    let server = Server::start("proxy-renewals", &[]).await;
-    let proxy = started("proxy-renewals-front", &server.client_url(0), &[]).await;
+    let (_server, proxy) = fronted("proxy-renewals", &[]).await;
     let endpoint = Endpoint::from_shared(proxy.cluster.layout.client_url(0)).expect("is a URL");
     // The crate h2 limits unread small frames in proportion to the window, so use a large window.
     let channel = endpoint.initial_connection_window_size(1 << 30).connect().await;
@@ -562,31 +525,23 @@ async fn many_renewals_at_once_are_all_answered() {
 
 #[tokio::test]
 async fn the_proxy_passes_logins_and_leases_through_to_the_cluster() {
-    let server = Server::start("proxy-users", &[]).await;
-    let proxy = started("proxy-users-front", &server.client_url(0), &[]).await;
-    let (granted, well) = ctl(&proxy, &["lease", "grant", "100"]);
+    let (server, proxy) = fronted("proxy-users", &[]).await;
+    let granted = succeeds(ctl(&proxy, &["lease", "grant", "100"]));
     let lease = granted.split(' ').nth(1).unwrap_or_default().to_owned();
-    assert!(well, "{granted}");
     let kept = format!("lease {lease} keepalived with TTL(100)\n");
-    assert_eq!(ctl(&proxy, &["lease", "keep-alive", "--once", &lease]), (kept, true));
+    assert_eq!(ctl(&proxy, &["lease", "keep-alive", "--once", &lease]), (true, kept));
     rig::ctl(&server, &["lease", "revoke", &lease]);
-    let (said, well) = ctl(&proxy, &["lease", "keep-alive", "--once", &lease]);
-    assert!(!well && said.contains("requested lease not found"), "{said}");
-    for args in [
-        &["user", "add", "root:pw"][..],
-        &["user", "grant-role", "root", "root"],
-        &["auth", "enable"],
-    ] {
-        let (said, well) = ctl(&proxy, args);
-        assert!(well, "{args:?}: {said}");
+    fails(ctl(&proxy, &["lease", "keep-alive", "--once", &lease]), "requested lease not found");
+
+    for line in ["user add root:pw", "user grant-role root root", "auth enable"] {
+        succeeds(ctl(&proxy, &Vec::from_iter(line.split(' '))));
     }
-    let (said, well) = ctl(&proxy, &["put", "a", "1"]);
-    assert!(!well && said.contains("user name is empty"), "{said}");
+    fails(ctl(&proxy, &["put", "a", "1"]), "user name is empty");
     let user = "--user=root:pw";
-    assert_eq!(ctl(&proxy, &["put", "a", "1", user]), ("OK\n".to_owned(), true));
-    assert_eq!(ctl(&proxy, &["get", "a", user, "--consistency=s"]), ("a\n1\n".to_owned(), true));
-    let (said, well) = ctl(&proxy, &["get", "a", "--consistency=s"]);
-    assert!(!well && said.contains("user name is empty"), "an answer is not for others: {said}");
+    assert_eq!(succeeds(ctl(&proxy, &["put", "a", "1", user])), "OK\n");
+    assert_eq!(succeeds(ctl(&proxy, &["get", "a", user, "--consistency=s"])), "a\n1\n");
+    // The cached answer is not for others.
+    fails(ctl(&proxy, &["get", "a", "--consistency=s"]), "user name is empty");
 }
 
 #[tokio::test]
@@ -594,14 +549,8 @@ async fn the_proxy_passes_logins_and_leases_through_to_the_cluster() {
 async fn proxies_know_each_other_and_speak_tls() {
     let server = Server::start("proxy-tls", &[]).await;
     let mut first = Proxy::prepare("proxy-tls-first");
-    let dir = first.cluster.layout.dir.clone();
-    let authority = Authority::new("ca");
-    let ca = dir.join("ca.crt");
-    authority.write(&ca);
-    let own = authority.issue(&dir, "front", &["127.0.0.1"]);
+    let (_, [certificate, key]) = first.cluster.certify("front");
     let url = server.layout.client_url(0);
-    let (certificate, key) = (own.certificate.display(), own.key.display());
-    let (certificate, key) = (format!("--cert-file={certificate}"), format!("--key-file={key}"));
     let register = ["--endpoints", &url, "--resolver-prefix=/proxies", "--resolver-ttl=10"];
     let named = format!("--advertise-client-url={}", first.address());
     first.start("grpc-proxy", &[&register[..], &[&certificate, &key, &named]].concat(), None);
@@ -611,11 +560,11 @@ async fn proxies_know_each_other_and_speak_tls() {
     ctl_until(&second, &["member", "list"], &first.address());
     let list = ctl_until(&second, &["member", "list"], &second.address());
     assert_eq!(list.lines().count(), 2, "{list}");
-    let trusted = format!("--cacert={}", ca.display());
+    let trusted = format!("--cacert={}", first.cluster.path("ca.crt"));
     ctl_until(&first, &["put", "a", "1", &trusted], "OK");
-    let (said, well) = ctl(&first, &["get", "a", "--command-timeout=1s"]);
+    let (well, said) = ctl(&first, &["get", "a", "--command-timeout=1s"]);
     assert!(!well, "it serves TLS alone: {said}");
-    let shown = format!("--cert={}", own.certificate.display());
+    let shown = format!("--cert={}", first.cluster.path("front.crt"));
     let said = second.refuses("grpc-proxy", &["--endpoints", &url, &shown], None);
     has_all(&said, &["cert has non empty Common Name (front)"]);
 }
@@ -626,8 +575,7 @@ async fn proxies_know_each_other_and_speak_tls() {
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_deadline_within_an_answer_resets_its_stream() {
-    let server = Server::start("proxy-cut", &[]).await;
-    let proxy = started("proxy-cut-front", &server.client_url(0), &[]).await;
+    let (server, proxy) = fronted("proxy-cut", &[]).await;
     proxy.kv().await.put(put("a", &"x".repeat(200_000))).await.expect("it is stored");
     let cut = async |address| {
         let socket = TcpStream::connect(address).await.expect("it listens");

@@ -4,10 +4,11 @@ use holdfast_host::discovery::dns::NAME_SERVER;
 use holdfast_jepsen::client;
 use holdfast_storage::disk::rename_file;
 use pb::KvClient;
+use tonic::transport::Channel;
 
 use crate::proto::etcdserverpb as pb;
 use crate::rig::name_server::NameServer;
-use crate::rig::{Cluster, Server, get, has_all, holdfast, poll, put, run};
+use crate::rig::{Cluster, Server, ctl_at, get, has_all, holdfast, poll, put};
 
 pub(crate) struct Proxy {
     /// A harness cluster of size one, in which the proxy runs instead of a member.
@@ -37,7 +38,11 @@ impl Proxy {
         name_server: Option<&NameServer>,
     ) -> String {
         self.start(kind, flags, name_server);
-        self.cluster.ends(0, 1)
+        self.cluster.ends(0, 1, &[])
+    }
+
+    pub(crate) async fn channel(&self) -> Channel {
+        client::channel(&self.cluster.client_url(0)).await.expect("it listens")
     }
 
     /// A client that has reached a member through the proxy.
@@ -78,25 +83,36 @@ async fn a_gateway_leads_to_a_member_that_is_up() {
     has_all(&said, &["unix:///run/etcd.sock", "connects to host:port"]);
 }
 
+fn serve_both_schemes(cluster: &mut Cluster) {
+    let address = cluster.layout.client_address(0);
+    let urls = format!("--listen-client-urls=http://{address},https://{address}");
+    cluster.layout.flags.extend([urls, "--auto-tls".to_owned()]);
+}
+
+/// Starts a gateway for the first member of each cluster.
+async fn gateway_of(name: &str, clusters: [&Cluster; 2]) -> Proxy {
+    let (mut gateway, urls) = (Proxy::prepare(name), clusters.map(|it| it.client_url(0)));
+    gateway.start("gateway", &["--endpoints", &urls.join(",")], None);
+    gateway.cluster.says(0, "ready to proxy client requests").await;
+    gateway
+}
+
+fn put_through(gateway: &Proxy, scheme: &str) -> (bool, String) {
+    let url = format!("{scheme}://{}", gateway.address());
+    ctl_at(&url, &["--insecure-skip-tls-verify", "put", "a", "1"])
+}
+
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_gateway_skips_a_member_with_tls_that_is_not_ready() {
     let mut lonely = Cluster::prepare("gateway-lonely", 2);
     let mut healthy = Server::prepare("gateway-ready", &[]);
-    for layout in [&mut lonely.layout, &mut healthy.layout] {
-        let address = layout.client_address(0);
-        let urls = format!("--listen-client-urls=http://{address},https://{address}");
-        layout.flags.extend([urls, "--auto-tls".to_owned()]);
-    }
+    [&mut lonely, &mut healthy.cluster].into_iter().for_each(serve_both_schemes);
     lonely.start(0);
     healthy.restart().await;
     drop(lonely.channel(0).await);
-    let mut gateway = Proxy::prepare("gateway-beside-lonely");
-    let endpoints = format!("{},{}", lonely.layout.client_url(0), healthy.layout.client_url(0));
-    gateway.start("gateway", &["--endpoints", &endpoints], None);
-    gateway.cluster.says(0, "ready to proxy client requests").await;
-    let url = format!("--endpoints=https://{}", gateway.address());
-    let is_served = || run("ctl", &[&url, "--insecure-skip-tls-verify", "put", "a", "1"]).0;
+    let gateway = gateway_of("gateway-beside-lonely", [&lonely, &healthy]).await;
+    let is_served = || put_through(&gateway, "https").0;
     // The gateway picks members round-robin. On busy cores the healthy one may answer too late for a call.
     assert!((0..4).any(|_| is_served() && is_served()), "every second call fails");
 }
@@ -106,37 +122,28 @@ async fn a_gateway_skips_a_member_with_tls_that_is_not_ready() {
 async fn a_gateway_skips_a_member_that_serves_no_clients() {
     let mut servers = ["gateway-fenced", "gateway-healthy"].map(|name| Server::prepare(name, &[]));
     for server in &mut servers {
-        let address = server.layout.client_address(0);
-        let urls = format!("--listen-client-urls=http://{address},https://{address}");
-        server.layout.flags.extend([urls, "--auto-tls".to_owned()]);
+        serve_both_schemes(server);
         server.restart().await;
     }
     let [fenced, healthy] = &mut servers;
     let aside = fenced.layout.dir.join("aside");
     rename_file(&fenced.layout.member_dir(0), &aside).expect("is moved");
     fenced.says("is not the one that this member has opened").await;
-    let mut gateway = Proxy::prepare("gateway-beside-fence");
-    let endpoints = format!("{},{}", fenced.layout.client_url(0), healthy.layout.client_url(0));
-    gateway.start("gateway", &["--endpoints", &endpoints], None);
-    gateway.cluster.says(0, "ready to proxy client requests").await;
-    let put_through = |scheme: &str| {
-        let url = format!("--endpoints={scheme}://{}", gateway.address());
-        run("ctl", &[&url, "--insecure-skip-tls-verify", "put", "a", "1"]).1
-    };
+    let gateway = gateway_of("gateway-beside-fence", [fenced, healthy]).await;
     // The gateway picks members round-robin. On busy cores the healthy one may answer too late for a call.
     for scheme in ["http", "https"] {
-        let served = (0..8).filter(|_| put_through(scheme).contains("OK")).count();
+        let served = (0..8).filter(|_| put_through(&gateway, scheme).1.contains("OK")).count();
         assert!(served > 4, "{served} of 8 calls over {scheme}");
     }
     healthy.kill();
-    has_all(&put_through("http"), &["this member is fenced"]);
+    has_all(&put_through(&gateway, "http").1, &["this member is fenced"]);
 }
 
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_gateway_finds_members_by_srv_records() {
     let server = Server::start("behind-records", &[]).await;
-    let port = server.layout.ports[0].0;
+    let port = server.port();
     let names = NameServer::start(&[("_etcd-client._tcp.one.test", 0, 0, port, "localhost")]);
     let mut gateway = Proxy::prepare("gateway-records");
     let flags = ["--discovery-srv=one.test", "--insecure-discovery"];

@@ -1,14 +1,14 @@
 //! Tests of `holdfast test-cluster`.
 
 use std::io::{BufRead, BufReader};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Child, Output, Stdio};
 use std::time::Duration;
 
 use holdfast_fault_relay::schedule::{Kind, schedule};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::rig::{binary, holdfast};
+use crate::rig::{binary, holdfast, lossy};
 
 struct Run {
     child: Child,
@@ -19,8 +19,8 @@ impl Run {
     /// A script finds the program in `$holdfast`.
     fn start(args: &[&str]) -> Run {
         let temporary = TempDir::new().expect("a temporary folder");
-        let mut command = Command::new(binary());
-        command.arg("test-cluster").args(args).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut command = holdfast(&["test-cluster"]);
+        command.args(args).stdout(Stdio::piped()).stderr(Stdio::piped());
         command.env("TMPDIR", temporary.path()).env("holdfast", binary());
         Run { child: command.spawn().expect("the binary runs"), temporary }
     }
@@ -45,8 +45,7 @@ impl Run {
     fn end(self) -> (Option<i32>, String, String) {
         let Output { status, stdout, stderr } = self.child.wait_with_output().expect("it ends");
         assert_eq!(self.temporary.path().read_dir().expect("it is there").count(), 0);
-        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        (status.code(), text(&stdout), text(&stderr))
+        (status.code(), lossy(&stdout), lossy(&stderr))
     }
 }
 
@@ -78,8 +77,7 @@ fn without_a_command_the_cluster_serves_until_a_signal() {
     let mut run = Run::start(&[]);
     let line = run.first_line();
     let (_, endpoints) = line.split_once('=').expect("a variable");
-    let put =
-        Command::new(binary()).args(["ctl", "--endpoints", endpoints, "put", "a", "1"]).output();
+    let put = holdfast(&["ctl", "--endpoints", endpoints, "put", "a", "1"]).output();
     run.terminate();
     assert_eq!((run.end().0, &*put.expect("it runs").stdout), (Some(0), &b"OK\n"[..]));
 }
@@ -98,9 +96,8 @@ fn lost_answers_are_printed_and_reach_the_command() {
 fn an_environment_variable_that_configures_members_is_refused() {
     let run = |name| {
         let mut command = holdfast(&["test-cluster", "--faults", "true"]);
-        let Output { status, stderr, .. } =
-            command.env(name, "true").output().expect("the binary runs");
-        (status.code(), String::from_utf8_lossy(&stderr).into_owned())
+        let output = command.env(name, "true").output().expect("the binary runs");
+        (output.status.code(), lossy(&output.stderr))
     };
     let (code, errors) = run("ETCD_AUTO_TLS");
     assert!(code == Some(125) && errors.contains("ETCD_AUTO_TLS is set"), "{errors}");

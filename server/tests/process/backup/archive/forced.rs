@@ -9,7 +9,7 @@ use holdfast_storage::disk::rename_file;
 use super::SECRET;
 use super::queue::Place;
 use crate::proto::etcdserverpb::KvClient;
-use crate::rig::{Cluster, copy_all, get, has_all, printed, put, read, util};
+use crate::rig::{Cluster, copy_all, get, printed, put, read, strs, util};
 
 const FORCE: &str = "--force-new-cluster";
 const ACCEPT: &str = "--archive-accept-loss=";
@@ -22,8 +22,7 @@ pub(super) fn accepting_flag(said: &str) -> String {
 
 /// Starts three members with an encrypted archive. Returns them, their leader, and the key's file.
 async fn three_members(name: &str, place: &Place) -> (Cluster, usize, String) {
-    let key = place.scratch.path().join("key").to_string_lossy().into_owned();
-    fs::write(&key, SECRET).expect("is written");
+    let key = place.key_file("key", &[SECRET]);
     let flags = ["--archive-url", &place.url, "--archive-keys", &key];
     let cluster = Cluster::running(name, 3, &flags).await;
     place.awaits(1);
@@ -31,12 +30,10 @@ async fn three_members(name: &str, place: &Place) -> (Cluster, usize, String) {
     (cluster, leader, key)
 }
 
-/// Forces a member whose start must be refused. Returns its log.
-fn refusal(cluster: &mut Cluster, at: usize) -> String {
+/// Forces a member whose start must be refused, with these parts in its log. Returns the log.
+fn refusal(cluster: &mut Cluster, at: usize, parts: &[&str]) -> String {
     cluster.start_with(at, &[FORCE]);
-    let said = cluster.ends(at, 1);
-    cluster.take(at);
-    said
+    cluster.ends(at, 1, parts)
 }
 
 async fn client(cluster: &mut Cluster, at: usize) -> KvClient {
@@ -74,16 +71,15 @@ async fn a_longer_log_of_a_losing_term_is_refused_and_the_printed_restore_has_th
 
     let (data_dir, copy) = (cluster.layout.data_dir(survivor), place.scratch.path().join("copy"));
     copy_all(&data_dir, &copy);
-    let said = refusal(&mut cluster, survivor);
-    has_all(&said, &["the archive has writes that this member lacks, up to revision 2 ", ACCEPT]);
+    let lacks = "the archive has writes that this member lacks, up to revision 2 ";
+    let said = refusal(&mut cluster, survivor, &[lacks, ACCEPT]);
     let (code, differences) = printed(Command::new("diff").arg("-r").args([&data_dir, &copy]));
     assert_eq!(code, Some(0), "a file has changed: {differences}");
 
     let printed = said.split('`').find_map(|part| part.strip_prefix("holdfast util "));
     let printed = printed.expect("it prints a command").replace("SECRET-KEY-FILE", &key);
     rename_file(&data_dir, &place.scratch.path().join("aside")).expect("it is ours");
-    let words = shlex::split(&printed).expect("its quotes are closed");
-    util(&Vec::from_iter(words.iter().map(String::as_str)));
+    util(&strs(&shlex::split(&printed).expect("its quotes are closed")));
     cluster.start(survivor);
     assert!(has_order(&mut cluster, survivor).await);
 }
@@ -97,17 +93,16 @@ async fn a_member_is_forced_if_it_has_all_archived_writes_or_the_flag_gives_them
     cluster.kill(lagging);
     archive_order(&mut cluster, leader, &place).await;
 
-    let said = refusal(&mut cluster, lagging);
-    has_all(&said, &["the archive has writes that this member lacks"]);
+    let said = refusal(&mut cluster, lagging, &["the archive has writes that this member lacks"]);
     place.leave();
-    has_all(&refusal(&mut cluster, leader), &["it cannot be read", ACCEPT]);
+    refusal(&mut cluster, leader, &["it cannot be read", ACCEPT]);
     fs::remove_file(&place.url).expect("it is ours");
     fs::create_dir(&place.url).expect("is a mount point");
-    has_all(&refusal(&mut cluster, leader), &["the archive has nothing of this cluster", ACCEPT]);
+    refusal(&mut cluster, leader, &["the archive has nothing of this cluster", ACCEPT]);
     fs::remove_dir(&place.url).and_then(|()| fs::write(&place.url, "")).expect("is still empty");
     place.come_back();
     let flags = std::mem::take(&mut cluster.layout.flags);
-    has_all(&refusal(&mut cluster, lagging), &["Add --archive-url", "member/archived"]);
+    refusal(&mut cluster, lagging, &["Add --archive-url", "member/archived"]);
     cluster.layout.flags = flags;
 
     cluster.start_with(leader, &[FORCE]);
@@ -120,5 +115,5 @@ async fn a_member_is_forced_if_it_has_all_archived_writes_or_the_flag_gives_them
     cluster.kill(lagging);
     place.leave();
     cluster.start_with(lagging, &[FORCE, &accept]);
-    assert_ne!(accepting_flag(&cluster.ends(lagging, 1)), accept, "the value holds only once");
+    assert_ne!(accepting_flag(&cluster.ends(lagging, 1, &[])), accept, "the value holds only once");
 }

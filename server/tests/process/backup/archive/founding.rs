@@ -1,10 +1,9 @@
 //! Tests which starts depend on the archive: only those that found a cluster.
 
 use std::fs;
-use std::process::Command;
 
 use super::queue::Place;
-use crate::rig::{Cluster, Server, binary, ctl, has_all};
+use crate::rig::{Cluster, READY, Server, ctl, run, strs, succeeds};
 
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
@@ -25,15 +24,14 @@ async fn restore_after_refusal(has_wal_dir: bool) {
     let listed = place.list();
     for flag in ["--initial-cluster-token=another", "--auto-replace", "--force-new-cluster"] {
         server.layout.flags.push(flag.to_owned());
-        has_all(&server.refuses(), &["cannot found a cluster", "the archive has revision 2"]);
+        server.refuses(&["cannot found a cluster", "the archive has revision 2"]);
         server.layout.flags.pop();
     }
-    let said = server.refuses();
+    let said = server.refuses(&[]);
     assert_eq!(place.list(), listed);
     let command = said.split('`').find_map(|part| part.strip_prefix("holdfast "));
     let words = command.and_then(shlex::split).expect("it is printed");
-    let restored = Command::new(binary()).args(words).output();
-    assert!(restored.as_ref().expect("it runs").status.success(), "{restored:?}");
+    succeeds(run(&words[0], &strs(&words[1..])));
     place.leave();
     server.restart().await;
     assert_eq!(ctl(&server, &["get", "a"]), "a\n1\n", "a restored start needs no archive");
@@ -45,7 +43,7 @@ async fn no_cluster_is_founded_on_an_archive_that_cannot_be_written() {
     let place = Place::new("archive-unwritable");
     fs::write(&place.url, "no directory").expect("is written");
     let mut server = Server::prepare("archive-unfounded", &["--archive-url", &place.url]);
-    has_all(&server.refuses(), &["cannot found a cluster", "its archive cannot be written"]);
+    server.refuses(&["cannot found a cluster", "its archive cannot be written"]);
     fs::remove_file(&place.url).expect("it is ours");
     server.restart().await;
     place.awaits(1);
@@ -59,8 +57,8 @@ async fn a_late_founder_joins_its_peers_whether_the_archive_works_or_not() {
     (0..3).for_each(|at| cluster.start(at));
     place.awaits(1);
     cluster.start(3);
-    cluster.says(3, "ready to serve client requests").await;
+    cluster.says(3, READY).await;
     place.leave();
     cluster.start(4);
-    cluster.says(4, "ready to serve client requests").await;
+    cluster.says(4, READY).await;
 }

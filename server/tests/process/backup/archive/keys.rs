@@ -6,16 +6,10 @@ use serde_json::json;
 
 use super::queue::Place;
 use super::{SECRET, await_status, json_of, restored};
-use crate::rig::{Server, ctl, has_all, util, util_fails};
+use crate::rig::{Server, ctl, has_all, listing, text, util, util_fails};
 
 const NEW_SECRET: &str =
     "AGE-SECRET-KEY-1734R55DUG05VEF3WLDF9EEAKGL7TUF7KKRZX2YW9J30TD350UQTQHNS7ES";
-
-fn key_file(place: &Place, name: &str, keys: &[&str]) -> String {
-    let path = place.scratch.path().join(name);
-    fs::write(&path, keys.join("\n")).expect("is written");
-    path.display().to_string()
-}
 
 /// Runs a member that archives revision 2 for the key in `file`, and stops it.
 async fn stopped_member(name: &str, place: &Place, file: &str) -> Server {
@@ -31,12 +25,12 @@ async fn stopped_member(name: &str, place: &Place, file: &str) -> Server {
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_without_keys_leaves_an_encrypted_archive_alone() {
     let place = Place::new("archive-keyless");
-    let key = key_file(&place, "key", &[SECRET]);
+    let key = place.key_file("key", &[SECRET]);
     let mut server = stopped_member("archive-lost-keys", &place, &key).await;
     // Earlier releases write no key record.
-    for object in fs::read_dir(place.folder("member")).expect("it is there").flatten() {
-        if object.file_name().to_string_lossy().contains("keys") {
-            fs::remove_file(object.path()).expect("it is ours");
+    for object in listing(place.folder("member")) {
+        if object.file_name().is_some_and(|name| name.to_string_lossy().contains("keys")) {
+            fs::remove_file(object).expect("it is ours");
         }
     }
     let (before, flags) = (place.list(), server.layout.flags.clone());
@@ -54,8 +48,7 @@ async fn a_member_without_keys_leaves_an_encrypted_archive_alone() {
 
     server.stop().await;
     let mut restored = Server::prepare("archive-new-id", &["--archive-url", &place.url]);
-    let [from, to] = [&server, &restored].map(|it| it.layout.data_dir(0).display().to_string());
-    util(&["snapshot", "restore", &from, "--data-dir", &to, "--initial-cluster-token=new"]);
+    restored.restore(&[&text(&server.layout.data_dir(0)), "--initial-cluster-token=new"]);
     restored.restart().await;
     await_status(&restored, |status| status.contains("start it with --archive-keys"));
 }
@@ -66,15 +59,14 @@ async fn each_key_restores_what_the_list_shows_for_it() {
     let place = Place::new("archive-rekeyed");
     let [old, new, both] =
         [("old", &[SECRET][..]), ("new", &[NEW_SECRET]), ("both", &[SECRET, NEW_SECRET])]
-            .map(|(name, keys)| key_file(&place, name, keys));
+            .map(|(name, keys)| place.key_file(name, keys));
     let with = |keys| ["--from", &place.url, "--archive-keys", keys];
     let mut server = stopped_member("archive-new-keys", &place, &old).await;
     util_fails(&[&["snapshot", "list"], &with(&new)[..]].concat(), "encrypted for other keys");
     server.layout.flags.push(format!("--archive-keys={new}"));
     server.restart().await;
-    server
-        .blocking_wait_until(0, || place.list().contains("snapshots: 2").then_some(()))
-        .expect("a snapshot");
+    let has_second = || place.list().contains("snapshots: 2").then_some(());
+    server.blocking_wait_until(0, has_second).expect("a snapshot");
     ctl(&server, &["put", "a", "new"]);
     server.stop().await;
 

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::queue::Place;
 use super::{json_of, moment, restored};
-use crate::rig::{Server, ctl, has_all, run, util, util_fails};
+use crate::rig::{Server, ctl, ctl_lines, has_all, run, strs, util, util_fails};
 
 fn keys(server: &Server) -> String {
     let keys = ctl(server, &["get", "", "--prefix", "--keys-only"]);
@@ -18,8 +18,7 @@ fn keys(server: &Server) -> String {
 
 /// Runs a restore that must fail, and returns its error.
 fn refusal(place: &Place) -> String {
-    let unused = format!("--data-dir={}", place.scratch.path().join("unused").display());
-    util_fails(&["snapshot", "restore", "--from", &place.url, &unused], "")
+    util_fails(&["snapshot", "restore", "--from", &place.url, "--data-dir", &place.path("new")], "")
 }
 
 fn copy(from: &Path, to: &Path) {
@@ -43,8 +42,7 @@ async fn a_member_that_was_rolled_back_begins_a_timeline() {
     copy(&saved, &data_dir);
     place.leave();
     server.restart().await;
-    ctl(&server, &["put", "a", "1"]);
-    ctl(&server, &["put", "b", "1"]);
+    ctl_lines(&server, &["put a 1", "put b 1"]);
     server.kill();
     place.come_back();
     server.restart().await;
@@ -64,11 +62,10 @@ async fn a_member_that_was_rolled_back_begins_a_timeline() {
 async fn a_member_that_starts_empty_does_not_hide_the_data() {
     let place = Place::new("archive-empty");
     let mut server = place.member("archive-emptied-member").await;
-    ctl(&server, &["put", "a", "1"]);
-    ctl(&server, &["put", "b", "1"]);
+    ctl_lines(&server, &["put a 1", "put b 1"]);
     server.stop().await;
     fs::remove_dir_all(server.layout.data_dir(0)).expect("it is ours");
-    has_all(&server.refuses(), &["the archive has revision 3", "--archive-accept-empty=1"]);
+    server.refuses(&["the archive has revision 3", "--archive-accept-empty=1"]);
     server.layout.flags.push("--archive-accept-empty=1".to_owned());
     server.restart().await;
     ctl(&server, &["put", "new", "1"]);
@@ -81,7 +78,7 @@ async fn a_member_that_starts_empty_does_not_hide_the_data() {
         assert_eq!(keys(&new), wanted);
     }
     fs::remove_dir_all(server.layout.data_dir(0)).expect("it is ours");
-    has_all(&server.refuses(), &["--archive-accept-empty=2"]);
+    server.refuses(&["--archive-accept-empty=2"]);
 }
 
 #[tokio::test]
@@ -96,9 +93,7 @@ async fn a_test_of_a_restore_does_not_hide_the_original_cluster() {
     let mut copy = Server::prepare("archive-copy", &["--archive-url", &place.url]);
     let data_dir = format!("--data-dir={}", copy.layout.data_dir(0).display());
     let identity = original.identity(0);
-    let identity = identity.iter().map(String::as_str);
-    let restore = ["snapshot", "restore"].into_iter().chain(from).chain(identity);
-    util(&restore.chain([&*data_dir]).collect::<Vec<_>>());
+    util(&[&["snapshot", "restore"], &from[..], &strs(&identity), &[&data_dir]].concat());
     copy.restart().await;
     let has_begun = || (place.list().matches("revisions ").count() == 2).then_some(());
     copy.blocking_wait_until(0, has_begun).expect("the copy writes a timeline");

@@ -11,8 +11,8 @@ use holdfast_storage::disk::rename_file;
 use super::forced::accepting_flag;
 use super::{await_revision, restored};
 use crate::rig::{
-    Cluster, Server, blocking_poll, copy_all, ctl, has_all, http_get, put, revision, scratch, util,
-    util_fails,
+    Cluster, Server, blocking_poll, copy_all, ctl, has_all, listing, put, revision, scratch, text,
+    util, util_fails,
 };
 
 pub(super) struct Place {
@@ -23,7 +23,17 @@ pub(super) struct Place {
 impl Place {
     pub(super) fn new(name: &str) -> Place {
         let scratch = scratch(name);
-        Place { url: scratch.path().join("objects").to_string_lossy().into_owned(), scratch }
+        Place { url: text(&scratch.path().join("objects")), scratch }
+    }
+
+    /// A path beside the archive.
+    pub(super) fn path(&self, name: &str) -> String {
+        text(&self.scratch.path().join(name))
+    }
+
+    pub(super) fn key_file(&self, name: &str, keys: &[&str]) -> String {
+        fs::write(self.path(name), keys.join("\n")).expect("is written");
+        self.path(name)
     }
 
     /// Starts a member, and waits for its first snapshot.
@@ -65,15 +75,7 @@ impl Place {
 
     /// A folder of the first timeline.
     pub(super) fn folder(&self, name: &str) -> PathBuf {
-        let mut clusters = fs::read_dir(&self.url).expect("it is there");
-        clusters.next().expect("there is one").expect("is read").path().join(name)
-    }
-}
-
-async fn put_all(server: &Server, values: impl Iterator<Item = String>) {
-    let mut kv = server.kv().await;
-    for value in values {
-        kv.put(put("a", &value)).await.expect("it is stored");
+        listing(&self.url)[0].join(name)
     }
 }
 
@@ -84,12 +86,12 @@ async fn the_log_keeps_what_the_archive_lacks_across_a_restart() {
     let place = Place::new("archive-queue");
     let mut server = place.member("archive-queued").await;
     place.leave();
-    put_all(&server, (2..=80).map(|revision| format!("{revision:02}").repeat(500_000))).await;
+    server.put_all((2..=80).map(|at| put("a", &format!("{at:02}").repeat(500_000)))).await;
     server.stop().await;
     place.come_back();
     server.restart().await;
     place.awaits_all(80);
-    has_all(&http_get(server.layout.ports[0].0, "/metrics"), &["_archive_gaps_total 0\n"]);
+    has_all(&server.page("/metrics"), &["_archive_gaps_total 0\n"]);
     let new = restored("archive-dequeued", &["--from", &place.url], &["--to-revision", "11"]).await;
     assert!(ctl(&new, &["get", "a"]) == format!("a\n{}\n", "11".repeat(500_000)));
 }
@@ -147,7 +149,7 @@ async fn a_forced_cluster_begins_a_timeline_however_late_it_reaches_the_archive(
     let (data, copy) = (server.layout.data_dir(0), place.scratch.path().join("copy"));
     copy_all(&data, &copy);
     server.restart().await;
-    put_all(&server, (0..10).map(|_| "lost".to_owned())).await;
+    server.put_all(vec![put("a", "lost"); 10]).await;
     server.stop().await;
     place.awaits(11);
 
@@ -155,10 +157,10 @@ async fn a_forced_cluster_begins_a_timeline_however_late_it_reaches_the_archive(
     rename_file(&copy, &data).expect("it is ours");
     place.leave();
     server.layout.flags.push("--force-new-cluster".to_owned());
-    let accept = accepting_flag(&server.refuses());
+    let accept = accepting_flag(&server.refuses(&[]));
     server.layout.flags.insert(0, accept);
     server.restart().await;
-    put_all(&server, (0..40).map(|_| "new".to_owned())).await;
+    server.put_all(vec![put("a", "new"); 40]).await;
     let last = revision(&server);
     server.stop().await;
     server.layout.flags.pop();
@@ -178,16 +180,14 @@ async fn an_archive_without_a_snapshot_is_an_error_and_a_failed_delete_a_warning
     place.awaits(2);
     // Make deletes fail. A member deletes each object under both its plain and its encrypted name,
     // so put a folder at the encrypted name.
-    for piece in fs::read_dir(place.folder("log")).expect("it is there") {
-        let piece = piece.expect("is read").path();
+    for piece in listing(place.folder("log")) {
         fs::create_dir_all(piece.with_extension("log.age")).expect("is made");
     }
     ctl(&server, &["put", "a", "2"]);
     server.says("objects of the archive cannot be deleted").await;
     ctl(&server, &["put", "a", "3"]);
     place.awaits(4);
-    let page = http_get(server.layout.ports[0].0, "/metrics");
-    has_all(&page, &["\nholdfast_archive_failed_deletes_total 1\n"]);
+    has_all(&server.page("/metrics"), &["\nholdfast_archive_failed_deletes_total 1\n"]);
 
     server.kill();
     fs::remove_dir_all(place.folder("base")).expect("it is ours");

@@ -45,7 +45,7 @@ async fn a_forgotten_flag_does_not_split_a_cluster_that_works() {
     cluster.kill(0);
     let elsewhere = ["--force-new-cluster", "--initial-advertise-peer-urls=http://127.0.0.1:1"];
     cluster.start_in(0, ALL, "new", &elsewhere);
-    has_all(&cluster.ends(0, 1), &["its cluster still works", "util snapshot restore"]);
+    cluster.ends(0, 1, &["its cluster still works", "util snapshot restore"]);
 }
 
 #[tokio::test]
@@ -56,7 +56,7 @@ async fn no_member_is_forced_beside_a_peer_that_was_forced_before() {
     cluster.start_in(0, ALL, "new", FORCE);
     cluster.put(0, "forced").await;
     cluster.start_in(1, ALL, "new", FORCE);
-    has_all(&cluster.ends(1, 1), &["has gone on without this member", "member add"]);
+    cluster.ends(1, 1, &["has gone on without this member", "member add"]);
 }
 
 #[tokio::test]
@@ -76,8 +76,7 @@ async fn a_lagging_survivor_is_forced_beside_wiped_peers_and_skips_the_revisions
     cluster.put(0, "forced").await;
     let raised = cluster.revision(0).await;
     assert!(raised > seen + 1_000_000_000 && cluster.has(0, "before").await, "{raised}");
-    let (said, _) = cluster.ctl(0, &["get", "lost", &format!("--rev={seen}")]);
-    has_all(&said, &["has been compacted"]);
+    has_all(&cluster.ctl(0, &["get", "lost", &format!("--rev={seen}")]).1, &["has been compacted"]);
 
     // The only voter has its whole log.
     cluster.kill(0);

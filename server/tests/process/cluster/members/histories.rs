@@ -7,7 +7,7 @@ use std::fs;
 
 use holdfast_storage::disk::rename_file;
 
-use crate::rig::{Cluster, copy_all, has_all};
+use crate::rig::{Cluster, copy_all, succeeds};
 
 impl Cluster {
     /// Adds the voter `new` through the first of `all`, and waits until it serves.
@@ -45,10 +45,10 @@ async fn an_old_copy_of_the_only_voter_stops_for_good_and_names_its_writes() {
     cluster.put(0, "still alone").await;
     let written = format!("has written revisions 3 to {} alone", cluster.revision(0).await);
     cluster.start_in(1, &[0, 1], "existing", &[]);
-    has_all(&cluster.ends(0, 1), &["is an old copy", &written]);
+    cluster.ends(0, 1, &["is an old copy", &written]);
     cluster.kill(1);
     cluster.start_in(0, &[0], "new", &[]);
-    has_all(&cluster.ends(0, 1), &["an earlier start has found"]);
+    cluster.ends(0, 1, &["an earlier start has found"]);
 
     // The operator forces a new cluster from the old copy, so member 1 can no longer stop it.
     cluster.start_in(0, &[0], "new", &["--force-new-cluster"]);
@@ -71,7 +71,7 @@ async fn a_founder_keeps_its_keys_when_a_member_of_its_earlier_cluster_returns()
     cluster.start_in(0, &[0], "new", &[]);
     cluster.put(0, "anew").await;
     cluster.start_in(1, &[0, 1], "existing", &[]);
-    has_all(&cluster.ends(0, 1), &["founded anew on purpose: stop the members of the other"]);
+    cluster.ends(0, 1, &["founded anew on purpose: stop the members of the other"]);
     cluster.kill(1);
     cluster.start_in(0, &[0], "new", &[]);
     assert!(cluster.has(0, "anew").await);
@@ -82,17 +82,15 @@ async fn a_founder_keeps_its_keys_when_a_member_of_its_earlier_cluster_returns()
 async fn a_member_from_before_a_restore_stops_and_the_restored_ones_go_on() {
     let mut cluster = Cluster::begin("stale", 3, 3);
     cluster.put(2, "good").await;
-    let snapshot = cluster.layout.data_dir(0).with_extension("db");
-    let snapshot = snapshot.to_str().expect("the path is text");
-    let (said, well) = cluster.ctl(2, &["snapshot", "save", snapshot]);
-    assert!(well, "{said}");
+    let snapshot = &cluster.path("saved.db");
+    succeeds(cluster.ctl(2, &["snapshot", "save", snapshot]));
     cluster.put(2, "broken").await;
     // The third member keeps running while the others are restored, one after the other.
     (0..2).for_each(|at| cluster.kill(at));
     cluster.restore(0, snapshot);
     cluster.says(0, "only one of the two was restored").await;
     cluster.restore(1, snapshot);
-    has_all(&cluster.ends(2, 1), &["have another history", "restore the same snapshot here"]);
+    cluster.ends(2, 1, &["have another history", "restore the same snapshot here"]);
     cluster.put(0, "after").await;
     cluster.restore(2, snapshot);
     for at in 0..3 {

@@ -10,8 +10,8 @@ use holdfast_storage::disk::rename_file;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use super::mistakes::advised_command;
-use super::replacement::{AUTO, READY, WAITS};
-use crate::rig::{Cluster, has_all};
+use super::replacement::{AUTO, WAITS};
+use crate::rig::{Cluster, READY, run, strs, succeeds};
 
 impl Cluster {
     /// Kills the third member, and leaves an empty folder in the place of its volume. Returns its id.
@@ -46,8 +46,7 @@ impl Cluster {
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_whose_volume_arrives_while_it_waits_keeps_its_id() {
-    let mut cluster = Cluster::quick("volume-waiting", &[AUTO]);
-    cluster.fill().await;
+    let mut cluster = Cluster::filled("volume-waiting", &[AUTO]).await;
     let id = cluster.unmount().await;
     cluster.kill_together(&[0, 1]);
     cluster.start(2);
@@ -62,8 +61,7 @@ async fn a_member_whose_volume_arrives_while_it_waits_keeps_its_id() {
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_whose_volume_arrives_after_its_replacement_returns_and_keeps_its_files() {
-    let mut cluster = Cluster::quick("volume-replaced", &[AUTO]);
-    cluster.fill().await;
+    let mut cluster = Cluster::filled("volume-replaced", &[AUTO]).await;
     let first = cluster.unmount().await;
     cluster.start(2);
     let second = cluster.returns(2, first).await;
@@ -78,21 +76,17 @@ async fn a_member_whose_volume_arrives_after_its_replacement_returns_and_keeps_i
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn without_auto_replace_the_advice_for_the_late_volume_of_a_replaced_member_works() {
-    let mut cluster = Cluster::quick("volume-advice", &["--strict-reconfig-check=false"]);
-    cluster.fill().await;
+    let mut cluster = Cluster::filled("volume-advice", &["--strict-reconfig-check=false"]).await;
     let replace = async |cluster: &mut Cluster, old, mut words: Vec<String>| {
         let (url, seen) = (cluster.client_url(0), cluster.layout.log_text(0).len());
         let seen_by_other = cluster.layout.log_text(1).len();
         words.push(format!("--endpoints={url}"));
-        let command = std::thread::spawn(move || {
-            crate::rig::run("ctl", &Vec::from_iter(words.iter().map(String::as_str)))
-        });
+        let command = std::thread::spawn(move || run("ctl", &strs(&words)));
         for (at, seen) in [(0, seen), (1, seen_by_other)] {
             cluster.wait_for_log(at, seen, "added member").await.expect("it is added");
         }
         cluster.start(2);
-        let (succeeded, said) = command.join().expect("it does not panic");
-        assert!(succeeded, "{said}");
+        succeeds(command.join().expect("it does not panic"));
         cluster.returns(2, old).await
     };
     let first = cluster.unmount().await;
@@ -102,11 +96,8 @@ async fn without_auto_replace_the_advice_for_the_late_volume_of_a_replaced_membe
     cluster.exchange();
     cluster.start(2);
     let member = cluster.layout.member_dir(2);
-    let said = cluster.ends(2, 0);
-    has_all(
-        &said,
-        &[&format!("member replace {first:x} "), &format!("{} aside", member.display())],
-    );
+    let advice = [format!("member replace {first:x} "), format!("{} aside", member.display())];
+    let said = cluster.ends(2, 0, &strs(&advice));
     rename_file(&member, &member.with_extension("old")).expect("is moved");
     replace(&mut cluster, second, advised_command(&said)).await;
 }
@@ -114,8 +105,7 @@ async fn without_auto_replace_the_advice_for_the_late_volume_of_a_replaced_membe
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_whose_files_arrive_one_by_one_keeps_its_id() {
-    let mut cluster = Cluster::quick("volume-copied", &[AUTO]);
-    cluster.fill().await;
+    let mut cluster = Cluster::filled("volume-copied", &[AUTO]).await;
     let id = cluster.unmount().await;
     cluster.kill_together(&[0, 1]);
     cluster.start(2);

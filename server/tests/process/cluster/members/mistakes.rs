@@ -4,14 +4,17 @@
 //! probes, the messages and the advised commands.
 
 use std::fs;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use holdfast_storage::disk::rename_file;
 
-use crate::rig::{Cluster, copy_all, free_port, has_all, holdfast, http_get, put, run};
+use super::pods::error_lines;
+use crate::rig::{
+    Cluster, copy_all, ctl_at, fails, free_port, has_all, holdfast, http_get, put, strs, succeeds,
+};
 
 const ALL: &[usize] = &[0, 1, 2];
 
@@ -32,19 +35,22 @@ impl Cluster {
     fn begin_replacement(&self, command: &mut Command) -> (Child, String) {
         command.args(["--endpoints", &self.client_url(1)]);
         let mut child = command.stderr(Stdio::piped()).spawn().expect("it starts");
-        let lines = BufReader::new(child.stderr.as_mut().expect("is piped")).lines();
-        let line = lines.map_while(Result::ok).find(|line| line.contains("Waiting for it"));
+        let line = error_lines(&mut child).find(|line| line.contains("Waiting for it"));
         (child, line.expect("the command says when to start the member"))
+    }
+
+    /// Gives the data directory of a stopped member to another one.
+    fn move_data(&self, from: usize, to: usize) {
+        rename_file(&self.layout.data_dir(from), &self.layout.data_dir(to)).expect("is moved");
     }
 
     /// Waits until a member logs this reason for being fenced. Returns the log.
     async fn is_fenced(&self, at: usize, message: &str) -> String {
         let said = self.says(at, message).await;
-        let page = |path| http_get(self.layout.ports[at].0, path);
-        has_all(&page("/readyz"), &[" 503 ", "this member is fenced"]);
-        has_all(&page("/livez"), &[" 200 "]);
-        has_all(&page("/metrics"), &["holdfast_fenced 1\n"]);
-        has_all(&self.ctl(at, &["get", "a", "--consistency", "s"]).0, &["this member is fenced"]);
+        has_all(&self.page(at, "/readyz"), &[" 503 ", "this member is fenced"]);
+        has_all(&self.page(at, "/livez"), &[" 200 "]);
+        has_all(&self.page(at, "/metrics"), &["holdfast_fenced 1\n"]);
+        has_all(&self.ctl(at, &["get", "a", "--consistency", "s"]).1, &["this member is fenced"]);
         let mut silent = TcpStream::connect(self.layout.client_address(at)).expect("it listens");
         silent.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").expect("it reads");
         silent.set_read_timeout(Some(self.patience)).expect("it is a socket");
@@ -70,7 +76,7 @@ async fn a_clone_counts_for_no_quorum_until_the_operator_updates_the_peer_url() 
     cluster.start_in(1, ALL, "new", &[]);
     cluster.change(0, &["member", "update", &id, "--peer-urls", &url], "updated");
     cluster.put(3, "moved").await;
-    has_all(&http_get(cluster.layout.ports[3].0, "/metrics"), &["holdfast_fenced 0\n"]);
+    has_all(&cluster.page(3, "/metrics"), &["holdfast_fenced 0\n"]);
 }
 
 #[tokio::test]
@@ -79,8 +85,7 @@ async fn a_majority_with_new_names_and_addresses_serves_again_under_its_old_name
     let mut cluster = Cluster::of_three("renamed-majority", 5).await;
     cluster.kill_together(&[1, 2]);
     for (from, to) in [(1, 3), (2, 4)] {
-        rename_file(&cluster.layout.data_dir(from), &cluster.layout.data_dir(to))
-            .expect("is moved");
+        cluster.move_data(from, to);
         cluster.start_in(to, &[0, 3, 4], "existing", &[]);
     }
     for (at, name) in [(3, "m2"), (4, "m3")] {
@@ -90,7 +95,7 @@ async fn a_majority_with_new_names_and_addresses_serves_again_under_its_old_name
         cluster.kill(at);
         cluster.start_in(at, &[0, 3, 4], "existing", &["--name", name]);
         let update = advised_command(&said);
-        cluster.change(0, &Vec::from_iter(update.iter().map(String::as_str)), "updated");
+        cluster.change(0, &strs(&update), "updated");
         cluster.put(at, "moved").await;
     }
     cluster.kill(0);
@@ -104,18 +109,15 @@ async fn a_fenced_member_offers_no_snapshot_while_its_log_may_have_enabled_users
     let mut cluster = Cluster::begin("fenced-before-users", 4, 3);
     cluster.put(0, "secret").await;
     for command in [&["user", "add", "root:secret"][..], &["auth", "enable"]] {
-        assert!(run("ctl", &[&["--endpoints", &cluster.client_url(2)], command].concat()).0);
+        succeeds(ctl_at(&cluster.client_url(2), command));
     }
     // The member has not saved the commit index of its last entry yet. It restarts under a new name
     // and URL, and so never learns that the entry is committed.
     cluster.kill(2);
-    rename_file(&cluster.layout.data_dir(2), &cluster.layout.data_dir(3)).expect("is moved");
+    cluster.move_data(2, 3);
     cluster.start_in(3, &[0, 1, 3], "existing", &[]);
     cluster.says(3, "do not reach this process").await;
-    let file = cluster.layout.dir.join("rescued.db").display().to_string();
-    let (is_saved, said) =
-        run("ctl", &["--endpoints", &cluster.client_url(3), "snapshot", "save", &file]);
-    assert!(!is_saved, "{said}");
+    fails(ctl_at(&cluster.client_url(3), &["snapshot", "save", &cluster.path("rescued.db")]), "");
 }
 
 #[tokio::test]
@@ -124,16 +126,13 @@ async fn the_advised_command_replaces_a_member_that_has_lost_its_data_and_has_a_
     let mut cluster = Cluster::of_three("renamed-lost", 3).await;
     let id = cluster.id(2).await;
     // A command with an unknown id must not act on the member that happens to have the URL.
-    let (url, endpoint) = (cluster.peer_url(2), cluster.client_url(1));
-    let mistaken =
-        ["member", "replace", "abc1", "--name=new", "--peer-urls", &url, "--endpoints", &endpoint];
-    has_all(&run("ctl", &mistaken).1, &["Peer URLs already exists"]);
-    cluster.kill(2);
-    fs::remove_dir_all(cluster.layout.data_dir(2)).expect("its data can be removed");
+    let mistaken = ["member", "replace", "abc1", "--name=new", "--peer-urls", &cluster.peer_url(2)];
+    has_all(&ctl_at(&cluster.client_url(1), &mistaken).1, &["Peer URLs already exists"]);
+    cluster.lose_data(2);
     let list = cluster.initial_cluster(ALL).replace("m3=", "new=");
     let flags = ["--name", "new", "--initial-cluster", &list];
     cluster.start_in(2, ALL, "existing", &flags);
-    let words = advised_command(&cluster.ends(2, 1));
+    let words = advised_command(&cluster.ends(2, 1, &[]));
     assert_eq!(words[..3], ["member", "replace", &format!("{id:x}")]);
     let (mut command, line) = cluster.begin_replacement(holdfast(&["ctl"]).args(words));
     has_all(&line, &["Start new ", "new=http"]);
@@ -149,13 +148,13 @@ async fn a_member_is_replaced_although_another_one_has_moved_to_its_address() {
     let [displaced, moved] = [cluster.id(1).await, cluster.id(2).await].map(|id| format!("{id:x}"));
     cluster.kill_together(&[1, 2]);
     fs::remove_dir_all(cluster.layout.data_dir(1)).expect("its data can be removed");
-    rename_file(&cluster.layout.data_dir(2), &cluster.layout.data_dir(1)).expect("is moved");
+    cluster.move_data(2, 1);
     cluster.start_in(1, ALL, "existing", &["--name", "m3"]);
     cluster.put(1, "moved").await;
 
     let (urls, name) = ([1, 2].map(|at| cluster.peer_url(at)), "--name=m2");
     let replace = ["member", "replace", &displaced, name, "--peer-urls", &urls[1]];
-    has_all(&cluster.ctl(0, &replace).0, &[&format!("member remove {displaced}"), "member update"]);
+    has_all(&cluster.ctl(0, &replace).1, &[&format!("member remove {displaced}"), "member update"]);
     cluster.change(0, &["member", "remove", &displaced], "removed");
     cluster.change(0, &["member", "update", &moved, "--peer-urls", &urls[0]], "updated");
     let (mut command, _) = cluster.begin_replacement(holdfast(&["ctl"]).args(replace));
@@ -190,8 +189,7 @@ async fn the_founder_of_a_grown_cluster_returns_with_the_flags_that_member_repla
     cluster.put(0, "before").await;
     cluster.grow(1, &[0, 1]).await;
     cluster.grow(2, ALL).await;
-    cluster.kill(0);
-    fs::remove_dir_all(cluster.layout.data_dir(0)).expect("its data can be removed");
+    cluster.lose_data(0);
     let mut replace = holdfast(&["ctl", "member", "replace", "m1"]);
     let (mut command, line) = cluster.begin_replacement(&mut replace);
     let flags = line.split(' ').filter(|word| word.starts_with("--initial-cluster"));
@@ -215,9 +213,8 @@ async fn a_member_ahead_of_a_rolled_back_majority_is_fenced_and_keeps_its_writes
     cluster.kill_together(ALL);
     for at in 0..2 {
         let data = cluster.layout.data_dir(at);
-        fs::remove_dir_all(&data)
-            .and_then(|()| rename_file(&saved(&cluster, at), &data))
-            .expect("they are ours");
+        fs::remove_dir_all(&data).expect("it is ours");
+        rename_file(&saved(&cluster, at), &data).expect("is moved");
         cluster.start_in(at, ALL, "new", &[]);
     }
     cluster.put(0, "new").await;
@@ -253,10 +250,8 @@ async fn empty_members_are_fenced_when_the_last_member_with_data_returns() {
     for (at, port) in metrics.into_iter().enumerate() {
         cluster.says(at, "closed a client port").await;
         assert!(TcpStream::connect(cluster.layout.client_address(at)).is_err());
-        has_all(
-            &http_get(port, "/readyz"),
-            &[" 503 ", "this member is empty, and a peer has data"],
-        );
+        let readyz = http_get(port, "/readyz");
+        has_all(&readyz, &[" 503 ", "this member is empty, and a peer has data"]);
         has_all(&http_get(port, "/livez"), &[" 200 "]);
     }
     has_all(&cluster.says(2, "may have the last copy").await, &["--force-new-cluster"]);

@@ -1,6 +1,6 @@
 //! Tests with real processes of a member that its peers cannot dial.
 
-use crate::rig::{Cluster, run};
+use crate::rig::{Cluster, ctl_at, succeeds};
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_that_nobody_can_dial_serves_and_leads() {
@@ -17,8 +17,7 @@ async fn a_member_that_nobody_can_dial_serves_and_leads() {
 
     let id = format!("{:x}", cluster.id(2).await);
     let all = [0, 1, 2].map(|at| cluster.client_url(at)).join(",");
-    let (has_moved, said) = run("ctl", &["move-leader", &id, "--endpoints", &all]);
-    assert!(has_moved, "{said}");
+    succeeds(ctl_at(&all, &["move-leader", &id]));
     cluster.put(0, "under its lead").await;
     cluster.kill(2);
     cluster.put(1, "after").await;

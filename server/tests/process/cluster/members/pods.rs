@@ -4,11 +4,10 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader};
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 
-use crate::rig::{Cluster, binary, has_all, holdfast, printed, run};
-
-const AUTO: &str = "--auto-replace";
+use super::replacement::AUTO;
+use crate::rig::{Cluster, has_all, holdfast, printed, run};
 
 impl Cluster {
     fn scale(&self, wanted: &[usize], more: &[&str]) -> Command {
@@ -33,11 +32,15 @@ fn ends(command: &mut Command, code: i32) -> String {
     said
 }
 
+/// The lines of a child's standard error, which must be piped.
+pub(super) fn error_lines(child: &mut Child) -> impl Iterator<Item = String> {
+    BufReader::new(child.stderr.as_mut().expect("it is piped")).lines().map_while(Result::ok)
+}
+
 /// Runs a command until it prints `text`, and kills it.
 fn interrupt(command: &mut Command, text: &str) {
     let mut child = command.stderr(Stdio::piped()).spawn().expect("the binary runs");
-    let lines = BufReader::new(child.stderr.take().expect("it was asked for")).lines();
-    let is_said = lines.map_while(Result::ok).any(|line| line.contains(text));
+    let is_said = error_lines(&mut child).any(|line| line.contains(text));
     child.kill().and_then(|()| child.wait()).expect("it ends");
     assert!(is_said, "{text}");
 }
@@ -75,11 +78,11 @@ async fn scaling_continues_after_a_kill_and_keeps_the_quorum() {
 fn a_scaling_run_does_not_add_a_member_that_another_run_has_removed() {
     let cluster = Cluster::begin("pod-rollback", 2, 1);
     let mut grow = cluster.scale(&[0, 1], &[]).stderr(Stdio::piped()).spawn().expect("it runs");
-    let lines = BufReader::new(grow.stderr.take().expect("it was asked for")).lines();
-    let mut lines = lines.map_while(Result::ok);
+    let mut lines = error_lines(&mut grow);
     assert!(lines.any(|line| line.contains("has not started")));
     has_all(&ends(&mut cluster.scale(&[0], &[]), 0), &["members: 1"]);
     assert!(lines.any(|line| line.contains("was removed meanwhile")));
+    drop(lines);
     assert_eq!(grow.wait().expect("it ends").code(), Some(1));
 }
 
@@ -96,8 +99,8 @@ fn root_gets_its_password_only_while_authentication_is_off() {
     assert!(!ends(&mut enable, 0).contains("enabled"));
     let said = ends(enable.env("ETCDCTL_PASSWORD", "earlier"), 1);
     assert!(said.contains("check ETCDCTL_PASSWORD") && !said.contains("earlier"), "{said}");
-    assert!(!cluster.ctl(0, &["get", "a"]).1);
-    assert!(cluster.ctl(0, &["get", "a", "--user=root", "--password=a:b c"]).1);
+    assert!(!cluster.ctl(0, &["get", "a"]).0);
+    assert!(cluster.ctl(0, &["get", "a", "--user=root", "--password=a:b c"]).0);
 }
 
 #[tokio::test]
@@ -122,9 +125,8 @@ async fn only_the_first_member_of_an_empty_cluster_restores() {
     interrupt(&mut restore(0, "true"), "answers that it is empty");
     (1..3).for_each(|at| cluster.start_pod(at));
     let unfinished = cluster.layout.data_dir(0).join("restoring/member/wal");
-    fs::create_dir_all(&unfinished)
-        .and_then(|()| fs::write(unfinished.join("end"), ""))
-        .expect("ok");
+    fs::create_dir_all(&unfinished).expect("is made");
+    fs::write(unfinished.join("end"), "").expect("is written");
     let (data_dir, former) = (cluster.layout.data_dir(0), ["lost", "lost.older", "lost.older.1"]);
     for name in former {
         fs::create_dir_all(data_dir.join("member").join(name).join("wal")).expect("is made");
@@ -136,8 +138,7 @@ async fn only_the_first_member_of_an_empty_cluster_restores() {
     ends(&mut cluster.scale(&[0, 1, 2], &[]), 0);
     cluster.put(2, "later").await;
 
-    cluster.kill(0);
-    fs::remove_dir_all(cluster.layout.data_dir(0)).expect("its data can be removed");
+    cluster.lose_data(0);
     has_all(&ends(&mut restore(0, "true"), 0), &["already has data"]);
     cluster.start_pod(0);
     cluster.put(0, "returned").await;
@@ -158,8 +159,8 @@ async fn a_snapshot_leaves_one_pod_and_enters_another_through_pipes() {
     let mut cluster = Cluster::prepare("pod-upload", 1);
     let folder = cluster.layout.dir.to_path_buf();
     let pod = || {
-        let mut command = Command::new(binary());
-        command.args(["util", "pod"]).env("TMPDIR", &folder);
+        let mut command = holdfast(&["util", "pod"]);
+        command.env("TMPDIR", &folder);
         command
     };
     let upload = |bytes: &[u8], code| {

@@ -9,25 +9,29 @@ use std::process::Stdio;
 use holdfast_jepsen::harness::{Authority, Tls};
 
 use super::pb;
-use crate::rig::{Cluster, has_all, holdfast, http_get, until};
+use crate::rig::{Cluster, READY, fails, has_all, holdfast, succeeds, until};
 
 pub(super) const AUTO: &str = "--auto-replace";
-pub(super) const READY: &str = "ready to serve client requests";
 pub(super) const WAITS: &str = "this member has no data, and waits for its cluster";
 
 impl Cluster {
     /// Prepares three members with these flags, and with a short election timeout.
-    pub(super) fn quick(name: &str, flags: &[&str]) -> Cluster {
+    fn quick(name: &str, flags: &[&str]) -> Cluster {
         let quick = ["--heartbeat-interval=50", "--election-timeout=500"];
         Cluster::with_flags(name, 3, &[&quick, flags].concat())
     }
 
+    /// Like [`Cluster::quick`], followed by [`Cluster::fill`].
+    pub(super) async fn filled(name: &str, flags: &[&str]) -> Cluster {
+        let mut cluster = Cluster::quick(name, flags);
+        cluster.fill().await;
+        cluster
+    }
+
     /// Starts all members, and writes the key `before`.
-    pub(super) async fn fill(&mut self) {
+    async fn fill(&mut self) {
         self.start_missing();
-        for at in 0..3 {
-            self.says(at, READY).await;
-        }
+        self.all_serve().await;
         for at in 0..3 {
             self.put(at, "before").await;
         }
@@ -35,8 +39,7 @@ impl Cluster {
 
     /// Kills a member, and deletes its data and its log output.
     fn wipe(&mut self, at: usize) {
-        self.kill(at);
-        fs::remove_dir_all(self.layout.data_dir(at)).expect("its data can be removed");
+        self.lose_data(at);
         fs::remove_file(self.layout.log(at)).expect("it has logged");
     }
 
@@ -56,8 +59,7 @@ impl Cluster {
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_follower_and_the_leader_return_with_empty_disks_and_keep_their_new_ids() {
-    let mut cluster = Cluster::quick("auto-replace", &[AUTO]);
-    cluster.fill().await;
+    let mut cluster = Cluster::filled("auto-replace", &[AUTO]).await;
     let follower = (cluster.leader().await.expect("one leads") + 1) % 3;
     let old = cluster.id(follower).await;
     cluster.wipe(follower);
@@ -67,7 +69,7 @@ async fn a_follower_and_the_leader_return_with_empty_disks_and_keep_their_new_id
     let new = cluster.returns(follower, old).await;
     let logs: String = (0..3).map(|at| cluster.layout.log_text(at)).collect();
     has_all(&logs, &["replacing a member that has lost its data", &format!("{new:x}")]);
-    let pages: String = (0..3).map(|at| http_get(cluster.layout.ports[at].0, "/metrics")).collect();
+    let pages: String = (0..3).map(|at| cluster.page(at, "/metrics")).collect();
     has_all(&pages, &["replacements_begun_total 1", "replacements_finished_total 1"]);
     cluster.start(follower);
     cluster.put(follower, "restarted").await;
@@ -83,8 +85,7 @@ async fn a_follower_and_the_leader_return_with_empty_disks_and_keep_their_new_id
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_member_without_its_superblock_or_its_log_returns_and_keeps_its_files() {
-    let mut cluster = Cluster::quick("auto-identity", &[AUTO]);
-    cluster.fill().await;
+    let mut cluster = Cluster::filled("auto-identity", &[AUTO]).await;
     let member = cluster.layout.member_dir(2);
     for (lost, kept) in [("snap/db", "lost/wal"), ("wal", "lost/data")] {
         let old = cluster.id(2).await;
@@ -102,13 +103,13 @@ async fn a_member_without_its_superblock_or_its_log_returns_and_keeps_its_files(
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn a_removed_member_with_its_old_files_returns_only_as_an_added_learner() {
-    let mut cluster = Cluster::quick("auto-removed", &[AUTO, "--strict-reconfig-check=false"]);
-    cluster.fill().await;
+    let mut cluster =
+        Cluster::filled("auto-removed", &[AUTO, "--strict-reconfig-check=false"]).await;
     let (old, lost) = (cluster.id(2).await, cluster.layout.member_dir(2).join("lost"));
     cluster.change(0, &["member", "remove", &format!("{old:x}")], "member not found");
-    cluster.ends(2, 0);
+    cluster.ends(2, 0, &[]);
     cluster.start(2);
-    cluster.ends(2, 0);
+    cluster.ends(2, 0, &[]);
     fs::remove_file(cluster.layout.log(2)).expect("it has logged");
     cluster.start_in(2, &[0, 1, 2], "existing", &[]);
     cluster.says(2, "add a learner with its peer URLs").await;
@@ -124,8 +125,7 @@ async fn a_removed_member_with_its_old_files_returns_only_as_an_added_learner() 
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn two_wiped_members_of_three_create_no_cluster() {
-    let mut cluster = Cluster::quick("auto-majority", &[AUTO]);
-    cluster.fill().await;
+    let mut cluster = Cluster::filled("auto-majority", &[AUTO]).await;
     cluster.kill(0);
     for at in [1, 2] {
         cluster.wipe(at);
@@ -159,9 +159,8 @@ async fn with_tls_a_member_returns_only_with_a_peer_certificate() {
         let secure = |text: String| text.replace("http:", "https:");
         let (url, all) =
             (secure(cluster.peer_url(at)), secure(cluster.initial_cluster(&[0, 1, 2])));
-        let mut command = cluster.command(at);
-        command.args(["--listen-peer-urls", &url, "--initial-advertise-peer-urls", &url]);
-        cluster.start_as(at, command.args(["--initial-cluster", &all]));
+        let flags = ["--listen-peer-urls", &url, "--initial-advertise-peer-urls", &url];
+        cluster.start_with(at, &[&flags[..], &["--initial-cluster", &all]].concat());
     };
     (0..3).for_each(|at| start(&mut cluster, at));
     cluster.fill().await;
@@ -174,13 +173,11 @@ async fn with_tls_a_member_returns_only_with_a_peer_certificate() {
 #[tokio::test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 async fn the_command_replaces_a_stopped_member_and_continues_after_an_interruption() {
-    let mut cluster = Cluster::quick("ctl-replace", &["--strict-reconfig-check=false"]);
-    cluster.fill().await;
+    let mut cluster = Cluster::filled("ctl-replace", &["--strict-reconfig-check=false"]).await;
     let (name, old) = (cluster.layout.name(2), cluster.id(2).await);
     for (name, refusal) in [(&*name, "is running: stop it first"), ("m9", "no member is called m9")]
     {
-        let (said, succeeded) = cluster.ctl(0, &["member", "replace", name]);
-        assert!(!succeeded && said.contains(refusal), "{said}");
+        fails(cluster.ctl(0, &["member", "replace", name]), refusal);
     }
     cluster.wipe(2);
     cluster.put(0, "without").await;
@@ -194,7 +191,6 @@ async fn the_command_replaces_a_stopped_member_and_continues_after_an_interrupti
     first.kill().and_then(|()| first.wait()).expect("it runs");
     cluster.start(2);
     cluster.says(2, READY).await;
-    let (said, succeeded) = cluster.ctl(0, &replace);
-    assert!(succeeded && said.contains("promoted in cluster"), "{said}");
+    has_all(&succeeds(cluster.ctl(0, &replace)), &["promoted in cluster"]);
     cluster.returns(2, old).await;
 }

@@ -53,12 +53,8 @@ pub(super) fn all(root: &Gateway, last: u64) -> Value {
 /// The ids, names, peer URLs and votes of all members.
 pub(super) fn members(root: &Gateway) -> Vec<Value> {
     let answer = root.call("cluster/member/list", json!({})).expect("members are listed");
-    let fields = |member: &Value| -> Value {
-        ["ID", "name", "peerURLs", "isLearner"]
-            .iter()
-            .map(|name| (*name, member[name].clone()))
-            .collect()
-    };
+    let names = ["ID", "name", "peerURLs", "isLearner"];
+    let fields = |member: &Value| Value::from_iter(names.map(|name| (name, member[name].clone())));
     sorted(list(&answer["members"]).iter().map(fields).collect())
 }
 

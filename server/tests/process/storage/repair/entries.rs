@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use crate::proto::etcdserverpb::KvClient;
-use crate::rig::{Cluster, put, range};
+use crate::rig::{Cluster, listing, offset_of, put, put_all, range};
 
 const KEYS: [&str; 4] = ["entry-one", "entry-two", "entry-three", "entry-four"];
 
@@ -29,13 +29,12 @@ fn is_recoverable(case: u64) -> bool {
 
 /// Flips a bit of a key in the log of a stopped member.
 fn damage(cluster: &Cluster, member: usize, key: &str) {
-    let files = fs::read_dir(cluster.layout.member_dir(member).join("wal")).expect("is listed");
     let mut copies = 0;
-    for path in files.map(|entry| entry.expect("is listed").path()) {
+    for path in listing(cluster.layout.member_dir(member).join("wal")) {
         let file = fs::File::options().read(true).write(true).open(path).expect("is opened");
         let mut bytes = vec![0; file.metadata().expect("is a file").len().min(4 << 20) as usize];
         file.read_exact_at(&mut bytes, 0).expect("is read");
-        if let Some(at) = bytes.windows(key.len()).position(|window| window == key.as_bytes()) {
+        if let Some(at) = offset_of(&bytes, key) {
             file.write_all_at(&[bytes[at] ^ 4], at as u64).expect("is damaged");
             copies += 1;
         }
@@ -67,10 +66,7 @@ async fn run(case: u64, program: Option<&PathBuf>) -> usize {
         cluster.layout.binary = program.clone();
     }
     cluster.run_missing().await;
-    let mut kv = cluster.kv(0).await;
-    for key in KEYS {
-        kv.put(put(key, "value")).await.expect("is put");
-    }
+    put_all(&mut cluster.kv(0).await, KEYS.map(|key| put(key, "value"))).await;
     // Gives the members time to record that their last write is durable, so that damage is not
     // taken for a torn write.
     tokio::time::sleep(Duration::from_millis(1_200)).await;

@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::Path;
 
-use super::{Damage, Lone, files, keys, run_util, served, text};
-use crate::rig::{ctl, has_all, http_get, poll, scratch};
+use super::{Damage, Lone, files, keys, run_util, served};
+use crate::rig::{ctl, has_all, poll, scratch, text, util};
 
 const FLAG: &str = "--archive-url";
 
@@ -39,11 +39,9 @@ async fn the_archive_repairs_entries_and_values() {
     assert_eq!(served(&lone.server).await.expect("is read"), lone.pairs);
     has_all(&ctl(&lone.server, &["get", "old-003", "--rev", "21"]), &["old:"]);
     lone.server.says("the file is written again").await;
-    let metrics = http_get(lone.server.layout.ports[0].0, "/metrics");
-    has_all(&metrics, &["holdfast_damage_found_total 2\n"]);
+    has_all(&lone.server.page("/metrics"), &["holdfast_damage_found_total 2\n"]);
     lone.server.stop().await;
-    let (code, report) = run_util(&["check", &lone.data_dir()]);
-    assert_eq!(code, 0, "{report}");
+    util(&["check", &lone.data_dir()]);
 }
 
 #[tokio::test]
@@ -62,9 +60,8 @@ async fn an_archive_of_another_history_repairs_nothing() {
 
     // The copy has the same birth (random id of the data directory), and writes the same keys with
     // the same indexes and terms.
-    fs::remove_dir_all(dir.join("snap/db"))
-        .and_then(|()| fs::create_dir(dir.join("snap/db")))
-        .expect("is emptied");
+    fs::remove_dir_all(dir.join("snap/db")).expect("is removed");
+    fs::create_dir(dir.join("snap/db")).expect("is made");
     copy.iter().for_each(|(file, bytes)| fs::write(file, bytes).expect("is put back"));
     lone.server.layout.flags.retain(|flag| flag != FLAG && *flag != url);
     lone.server.restart().await;
@@ -74,21 +71,16 @@ async fn an_archive_of_another_history_repairs_nothing() {
     let damage = Damage::Bit(lone.value(".seg", "key-002"));
     let whole = damage.inflict();
     let before = files(Path::new(&lone.data_dir()));
-    has_all(
-        &lone.server.refuses(),
-        &["The archive cannot repair the log", "another history", "util salvage"],
-    );
+    lone.server.refuses(&["The archive cannot repair the log", "another history", "util salvage"]);
     assert!(files(Path::new(&lone.data_dir())) == before, "a file has changed");
 
     fs::write(damage.file(), whole).expect("is undone");
     lone.server.layout.flags.retain(|flag| flag != FLAG && *flag != url);
     lone.server.restart().await;
-    lone.save().await;
+    lone.server.stop().await;
     lone.server.layout.flags = flags;
     Damage::Deleted(lone.value(".values", "key-002").0).inflict();
     lone.server.restart().await;
-    has_all(
-        &lone.server.line("the archive cannot repair the damaged values").await,
-        &["another history"],
-    );
+    let line = lone.server.line("the archive cannot repair the damaged values").await;
+    has_all(&line, &["another history"]);
 }
