@@ -81,7 +81,7 @@ const MANUAL_WORDS_MAX: usize = 25_000;
 const FOLDER_ENTRIES_MAX: usize = 18;
 const FILE_LINES_MAX: usize = 800;
 const FUNCTION_LINES_MAX: usize = 70;
-const FILE_BYTES_MAX: u64 = 256 << 10;
+const FILE_BYTES_MAX: usize = 256 << 10;
 const UNTYPED_RESULTS_MAX: usize = 194;
 
 fn root() -> PathBuf {
@@ -90,8 +90,8 @@ fn root() -> PathBuf {
 }
 
 /// Every file of the source tree, by its path from the root.
-fn files() -> BTreeMap<String, PathBuf> {
-    let mut found = BTreeMap::new();
+fn files() -> BTreeSet<String> {
+    let mut found = BTreeSet::new();
     let mut folders = vec![root()];
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(&folder).expect("the tree can be listed") {
@@ -105,7 +105,7 @@ fn files() -> BTreeMap<String, PathBuf> {
                 continue;
             }
             let from_root = path.strip_prefix(root()).expect("it was found below the root");
-            found.insert(from_root.to_string_lossy().into_owned(), path);
+            found.insert(from_root.to_string_lossy().into_owned());
         }
     }
     found
@@ -117,17 +117,25 @@ fn is_foreign(name: &str) -> bool {
     exact.contains(&name) || name.starts_with("target") || name.ends_with(".etcd")
 }
 
-fn sources() -> Vec<(String, String)> {
-    let rust = files().into_iter().filter(|(name, _)| name.ends_with(".rs"));
-    rust.map(|(name, path)| {
-        let text = fs::read_to_string(path).unwrap_or_else(|cause| panic!("{name}: {cause}"));
-        (name, text)
-    })
-    .collect()
+/// The names and the texts of the files with this ending.
+fn texts(ending: &str) -> Vec<(String, String)> {
+    let read = |name: &str| fs::read_to_string(root().join(name)).expect(name);
+    let names = files().into_iter().filter(|name| name.ends_with(ending));
+    names.map(|name| (name.clone(), read(&name))).collect()
 }
 
-fn assert_none(what: &str, offenders: &[String]) {
+fn sources() -> Vec<(String, String)> {
+    texts(".rs")
+}
+
+fn assert_none(what: &str, offenders: impl IntoIterator<Item = String>) {
+    let offenders = Vec::from_iter(offenders);
     assert!(offenders.is_empty(), "{what}:\n{}", offenders.join("\n"));
+}
+
+fn assert_at_most(what: &str, max: usize, unit: &str, all: impl Iterator<Item = (String, usize)>) {
+    let over = all.filter(|(_, size)| *size > max);
+    assert_none(what, over.map(|(name, size)| format!("{name}: {size} {unit}, at most {max}")));
 }
 
 #[test]
@@ -142,7 +150,7 @@ fn crates_have_only_their_allowed_dependencies() {
             }
         }
     }
-    assert_none("edges that the architecture does not have", &offenders);
+    assert_none("edges that the architecture does not have", offenders);
 }
 
 /// The packages of the workspace that a manifest depends on, in any of its sections.
@@ -173,7 +181,7 @@ fn modules_do_not_import_each_other_in_a_circle() {
         let circle = circle(module_imports(package, &sources))?;
         Some(format!("{package}: {}", circle.join(" imports ")))
     });
-    assert_none("modules that import each other in a circle", &circles.collect::<Vec<_>>());
+    assert_none("modules that import each other in a circle", circles);
 }
 
 #[test]
@@ -268,8 +276,8 @@ fn the_server_of_cargo_run_has_no_test_features() {
     let packages = String::from_utf8_lossy(&tree.stdout);
     assert!(packages.contains("holdfast-server"), "{}", String::from_utf8_lossy(&tree.stderr));
     let is_for_tests = |line: &&str| line.contains("test-aids") || line.contains("test-util");
-    let offenders: Vec<String> = packages.lines().filter(is_for_tests).map(String::from).collect();
-    assert_none("features for tests in the default members", &offenders);
+    let offenders = packages.lines().filter(is_for_tests).map(String::from);
+    assert_none("features for tests in the default members", offenders);
 }
 
 #[test]
@@ -286,7 +294,7 @@ fn every_package_is_in_the_table_of_allowed_dependencies() {
 #[test]
 fn folders_are_few_and_small() {
     let mut entries: BTreeMap<PathBuf, BTreeSet<PathBuf>> = BTreeMap::new();
-    for name in files().into_keys() {
+    for name in files() {
         for path in Path::new(name.trim_end_matches(".rs")).ancestors() {
             let Some(folder) = path.parent().filter(|folder| *folder != Path::new("")) else {
                 break;
@@ -300,58 +308,41 @@ fn folders_are_few_and_small() {
     // Users link to the manual's pages, so these cannot move. `the_manual_is_short` limits them.
     entries.remove(Path::new("docs"));
     let large = entries.iter().filter(|(_, inside)| inside.len() > FOLDER_ENTRIES_MAX);
-    let large: Vec<String> = large.map(|(folder, _)| folder.display().to_string()).collect();
-    assert_none("folders that need subfolders", &large);
+    assert_none("folders that need subfolders", large.map(|(it, _)| it.display().to_string()));
 }
 
 #[test]
 fn files_begin_with_a_head_comment() {
     let without = sources().into_iter().filter(|(_, text)| !text.starts_with("//!"));
-    let without: Vec<String> = without.map(|(name, _)| name).collect();
-    assert_none("files that do not open with `//!`, what they are and leave out", &without);
+    let without = without.map(|(name, _)| name);
+    assert_none("files that do not open with `//!`, what they are and leave out", without);
 }
 
 #[test]
 fn files_are_short() {
-    let mut offenders = Vec::new();
-    for (name, text) in sources() {
-        let lines = text.lines().count();
-        if lines > FILE_LINES_MAX {
-            offenders.push(format!("{name}: {lines} lines, at most {FILE_LINES_MAX}"));
-        }
-    }
-    assert_none("files that hold more than one noun", &offenders);
+    let lengths = sources().into_iter().map(|(name, text)| (name, text.lines().count()));
+    assert_at_most("files that hold more than one noun", FILE_LINES_MAX, "lines", lengths);
 }
 
 /// git keeps every committed file for ever, even one that was downloaded by mistake.
 #[test]
 fn files_are_small() {
-    let mut offenders = Vec::new();
-    for (name, path) in files() {
-        let bytes = fs::metadata(path).expect("it was found").len();
-        if bytes > FILE_BYTES_MAX {
-            offenders.push(format!("{name}: {bytes} bytes, at most {FILE_BYTES_MAX}"));
-        }
-    }
-    assert_none("files that are not written by hand", &offenders);
+    let bytes = |name: &str| fs::metadata(root().join(name)).expect("it was found").len() as usize;
+    let sizes = files().into_iter().map(|name| (name.clone(), bytes(&name)));
+    assert_at_most("files that are not written by hand", FILE_BYTES_MAX, "bytes", sizes);
 }
 
 #[test]
 fn functions_are_short() {
-    let mut offenders = Vec::new();
-    for (name, text) in sources() {
-        for (line, length) in long_functions(&text) {
-            offenders.push(format!("{name}:{line}: {length} lines, at most {FUNCTION_LINES_MAX}"));
-        }
-    }
-    assert_none("functions that do more than one thing", &offenders);
+    let lengths = sources().into_iter().flat_map(|(name, text)| function_lengths(&name, &text));
+    assert_at_most("functions that do more than one thing", FUNCTION_LINES_MAX, "lines", lengths);
 }
 
-/// The line number and length of each function that is too long. Relies on rustfmt: a body ends at
-/// the indentation of its `fn`.
-fn long_functions(text: &str) -> Vec<(usize, usize)> {
+/// The place and the length of each function. Relies on rustfmt: a body ends at the indentation of
+/// its `fn`.
+fn function_lengths(name: &str, text: &str) -> Vec<(String, usize)> {
     let lines: Vec<&str> = text.lines().collect();
-    let mut long = Vec::new();
+    let mut lengths = Vec::new();
     for (at, line) in lines.iter().enumerate() {
         let code = line.trim_start();
         if code.starts_with("//") || !starts_function(code) {
@@ -364,11 +355,9 @@ fn long_functions(text: &str) -> Vec<(usize, usize)> {
         let indent = &line[..line.len() - code.len()];
         let end = format!("{indent}}}");
         let length = lines[at..].iter().position(|line| *line == end).unwrap_or(0);
-        if length > FUNCTION_LINES_MAX {
-            long.push((at + 1, length));
-        }
+        lengths.push((format!("{name}:{}", at + 1), length));
     }
-    long
+    lengths
 }
 
 fn starts_function(code: &str) -> bool {
@@ -414,7 +403,7 @@ fn no_decision_depends_on_the_text_of_an_error() {
         let found = searched.chain(compared).filter(|search| code.contains(search));
         offenders.extend(found.map(|search| format!("{name}: {search}")));
     }
-    assert_none("searches in the text of an error; give the error a kind", &offenders);
+    assert_none("searches in the text of an error; give the error a kind", offenders);
 }
 
 /// An error that is only a text has lost its kind, so no caller can decide by it.
@@ -447,7 +436,7 @@ fn fault_messages_are_constant_and_begin_with_cannot() {
             }
         }
     }
-    assert_none("messages that vary, or do not begin with \"cannot\"", &offenders);
+    assert_none("messages that vary, or do not begin with \"cannot\"", offenders);
 }
 
 /// Only the library in `server` has documentation tests. The other manifests switch them off,
@@ -464,7 +453,7 @@ fn crates_without_documentation_tests_have_no_examples_in_comments() {
         let run = fences.step_by(2).filter(|(_, language)| !["text", "sh"].contains(language));
         offenders.extend(run.map(|(line, _)| format!("{name}:{line}")));
     }
-    assert_none("examples that would never run; say `text`, or make them a test", &offenders);
+    assert_none("examples that would never run; say `text`, or make them a test", offenders);
 }
 
 /// The manifests build no tests for programs, because these only call their libraries.
@@ -474,15 +463,15 @@ fn programs_have_no_tests_of_their_own() {
     let tested = sources().into_iter().filter(|(name, text)| {
         is_program(name) && text.lines().any(|line| line.trim() == "#[test]")
     });
-    let offenders: Vec<String> = tested.map(|(name, _)| name).collect();
-    assert_none("tests that would never run; move them into the library", &offenders);
+    let offenders = tested.map(|(name, _)| name);
+    assert_none("tests that would never run; move them into the library", offenders);
 }
 
 #[test]
 fn paths_in_documents_exist() {
     let mut offenders = Vec::new();
-    for (name, path) in files().into_iter().filter(|(name, _)| name.ends_with(".md")) {
-        let text = fs::read_to_string(&path).unwrap_or_else(|cause| panic!("{name}: {cause}"));
+    for (name, text) in texts(".md") {
+        let path = root().join(&name);
         let folder = path.parent().expect("a file lies in a folder");
         for link in links(&text) {
             let (file, anchor) = link.split_once('#').unwrap_or((&link, ""));
@@ -497,7 +486,7 @@ fn paths_in_documents_exist() {
             }
         }
     }
-    assert_none("documents that name what is not there", &offenders);
+    assert_none("documents that name what is not there", offenders);
 }
 
 fn has_heading(page: &Path, anchor: &str) -> bool {
@@ -508,17 +497,16 @@ fn has_heading(page: &Path, anchor: &str) -> bool {
     headings.any(|heading| heading.replace(is_left_out, "").replace(' ', "-") == anchor)
 }
 
-fn is_in_manual(name: &str) -> bool {
-    name == "README.md" || name.starts_with("docs/") && name.ends_with(".md")
+/// The names and the texts of the manual's pages.
+fn manual() -> impl Iterator<Item = (String, String)> {
+    texts(".md").into_iter().filter(|(name, _)| name == "README.md" || name.starts_with("docs/"))
 }
 
 /// The table of flags does not count, because it is a reference that nobody reads through.
 #[test]
 fn the_manual_is_short() {
-    let is_read = |name: &str| is_in_manual(name) && name != "docs/CONFIGURATION.md";
-    let pages = files().into_iter().filter(|(name, _)| is_read(name));
-    let texts = pages.map(|(_, path)| fs::read_to_string(path).expect("a page is text"));
-    let words: usize = texts.map(|text| text.split_whitespace().count()).sum();
+    let pages = manual().filter(|(name, _)| name != "docs/CONFIGURATION.md");
+    let words: usize = pages.map(|(_, text)| text.split_whitespace().count()).sum();
     assert!(words <= MANUAL_WORDS_MAX, "{words} words: move corners into error messages");
 }
 
@@ -529,14 +517,11 @@ fn each_example_in_the_manual_is_a_whole_source_file() {
         line.is_empty() || line.starts_with("//!") || line.starts_with("#[should_panic")
     };
     let (sources, mut examples) = (sources(), 0);
-    for (name, path) in files().into_iter().filter(|(name, _)| is_in_manual(name)) {
-        let page = fs::read_to_string(path).expect("a page is text");
+    for (name, page) in manual() {
         for code in page.split("```rust\n").skip(1).filter_map(|rest| rest.split("```").next()) {
             let is_it = |text: &str| text.lines().skip_while(is_head).eq(code.lines());
-            assert!(
-                sources.iter().any(|(_, text)| is_it(text)),
-                "no file has this of {name}:\n{code}"
-            );
+            let is_found = sources.iter().any(|(_, text)| is_it(text));
+            assert!(is_found, "no file has this of {name}:\n{code}");
             examples += 1;
         }
     }
@@ -555,8 +540,8 @@ fn tests_that_a_document_names_exist() {
         let text = fs::read_to_string(folder.join(file));
         !text.is_ok_and(|text| text.contains(&format!("fn {test}()")))
     });
-    let missing: Vec<String> = missing.map(|(module, test)| format!("{module}::{test}")).collect();
-    assert_none("tests that are named and not there", &missing);
+    let missing = missing.map(|(module, test)| format!("{module}::{test}"));
+    assert_none("tests that are named and not there", missing);
 }
 
 /// Targets of links within the repository.
@@ -584,8 +569,8 @@ fn no_file_contains_a_path_of_a_developers_machine() {
     let machines = [concat!("/ho", "me/"), concat!("/ro", "ot/"), concat!("/Us", "ers/")];
     let work = concat!("/wo", "rk/");
     let mut offenders = Vec::new();
-    for (name, path) in files() {
-        let Ok(text) = fs::read_to_string(&path) else { continue };
+    for name in files() {
+        let Ok(text) = fs::read_to_string(root().join(&name)) else { continue };
         for (at, line) in text.lines().enumerate() {
             let named = machines.iter().chain([&work]).any(|machine| {
                 // A folder of that name inside of a longer path does not count.
@@ -598,5 +583,5 @@ fn no_file_contains_a_path_of_a_developers_machine() {
             }
         }
     }
-    assert_none("paths of somebody's machine", &offenders);
+    assert_none("paths of somebody's machine", offenders);
 }
