@@ -97,10 +97,8 @@ fn environment_variables_may_hold_any_bytes() {
 #[test]
 fn a_watch_that_is_refused_ends_with_its_reason() {
     let cluster = Cluster::start("refused", 1);
-    for line in ["put a 1", "put a 2", "put a 3", "compaction 3"] {
-        cluster.run(line);
-    }
-    for line in ["user add root:r", "user add bob:b", "auth enable"] {
+    let history = ["put a 1", "put a 2", "put a 3", "compaction 3"];
+    for line in history.into_iter().chain(["user add root:r", "user add bob:b", "auth enable"]) {
         assert_eq!(cluster.run(line).code, 0, "{line}");
     }
     let denied = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";

@@ -145,10 +145,8 @@ fn an_endpoint_that_never_answers_holds_up_nothing() {
     assert_eq!(with(&["watch", "b", "a"]).code, 5, "it is refused by the other one");
     let alone = ctl(&["--endpoints", &silent, "--command-timeout=300ms", "get", "a"], b"");
     let cause = format!("{silent}: no connection: the endpoint does not answer");
-    assert_eq!(
-        (alone.code, alone.err),
-        (1, format!("{cause}\nError: context deadline exceeded\n"))
-    );
+    let said = format!("{cause}\nError: context deadline exceeded\n");
+    assert_eq!((alone.code, alone.err), (1, said));
 }
 
 /// A server that speaks HTTP/2 until a request is complete, and then closes the connection. Counts

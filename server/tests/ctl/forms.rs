@@ -27,7 +27,10 @@ pub(crate) fn pair(key: &str, value: &str) -> KeyValue {
 }
 
 pub(crate) fn shown(format: Format, answer: &Answer) -> String {
-    let printer = Printer { format, ..Printer::default() };
+    shown_by(&Printer { format, ..Printer::default() }, answer)
+}
+
+fn shown_by(printer: &Printer, answer: &Answer) -> String {
     String::from_utf8(printer.text(answer).expect("it has this form")).expect("it is text")
 }
 
@@ -42,10 +45,8 @@ const HEADER: &str =
 fn keys_and_values_are_printed_on_separate_lines() {
     let kvs = vec![pair("a", "1"), pair("b", "\u{7}")];
     let answer = Answer::Get(pb::RangeResponse { header: header(), kvs, more: false, count: 2 });
-    let lines = |hex, value_only| {
-        let printer = Printer { hex, value_only, format: Format::Simple };
-        String::from_utf8(printer.text(&answer).expect("lines")).expect("the pairs are text")
-    };
+    let format = Format::Simple;
+    let lines = |hex, value_only| shown_by(&Printer { hex, value_only, format }, &answer);
     assert_eq!(lines(false, false), "a\n1\nb\n\u{7}\n");
     assert_eq!(lines(true, false), "\\x61\n\\x31\n\\x62\n\\x07\n");
     assert_eq!(lines(false, true), "1\n\u{7}\n");
@@ -218,8 +219,7 @@ fn the_fields_format_prints_one_named_field_per_line() {
     let header =
         "\"ClusterID\" : ffffffffffffffff\n\"MemberID\" : 8\n\"Revision\" : 3\n\"RaftTerm\" : 2\n";
     let rest = "\"Lease\" : 00000000000070f3\n\"More\" : true\n\"Count\" : 5\n";
-    let text = hex.text(&answer).expect("fields");
-    assert_eq!(String::from_utf8(text).expect("text"), format!("{header}{pair}{rest}"));
+    assert_eq!(shown_by(&hex, &answer), format!("{header}{pair}{rest}"));
 }
 
 #[test]

@@ -20,7 +20,6 @@ mod unreached;
 mod world;
 
 use std::ffi::{OsStr, OsString};
-use std::io::Cursor;
 use std::time::Duration;
 
 use holdfast_cli::ctl;
@@ -59,6 +58,10 @@ fn range(args: &[&str]) -> Result<pb::RangeRequest, Exit> {
 fn put(args: &[&str], input: &str) -> Result<pb::PutRequest, Exit> {
     let parsed = parse(args)?;
     kv::put_request(&parsed.flags, &parsed.operands.all, input.as_bytes())
+}
+
+fn read(text: &str) -> Result<pb::TxnRequest, Exit> {
+    txn::read(&mut text.as_bytes(), |_| Ok(()))
 }
 
 /// The exit code and the first line of a refusal.
@@ -235,7 +238,7 @@ fn a_missing_value_operand_is_read_from_the_standard_input() {
 #[test]
 fn a_transaction_is_read_as_compares_success_and_failure_operations() {
     let text = "mod(\"a\") > \"0\"\nval(\"b\") != \"x y\"\n\nput a \"q\\\"\\x41\" --prev-kv\nge a\n\nd a\n\n";
-    let request = txn::read(&mut Cursor::new(text), |_| Ok(())).expect("a transaction");
+    let request = read(text).expect("a transaction");
     assert_eq!(request.compare.len(), 2);
     assert_eq!(request.compare[1].key.as_ref(), b"b");
     let Some(pb::request_op::Request::RequestPut(put)) = &request.success[0].request else {
@@ -248,7 +251,6 @@ fn a_transaction_is_read_as_compares_success_and_failure_operations() {
 /// Some editors begin a file with a byte order mark, and end lines with CRLF.
 #[test]
 fn a_transaction_may_have_a_byte_order_mark_and_crlf() {
-    let read = |text: &str| txn::read(&mut Cursor::new(text.to_owned()), |_| Ok(()));
     let whole = read("ver(\"a\") = \"0\"\n\nput a 1\n\nget a\n\n").expect("a transaction");
     for text in [
         "ver(\"a\") = \"0\"\n\nput a 1\n\nget a\n",
@@ -263,14 +265,13 @@ fn a_transaction_may_have_a_byte_order_mark_and_crlf() {
 fn a_transaction_that_ends_within_a_line_is_refused() {
     let whole = "ver(\"k\") = \"1\"\n\nput a 1\n\n del --prefix app/old/\r\n";
     for end in (1..whole.len()).filter(|end| !whole[..*end].ends_with('\n')) {
-        let (code, said) = refusal(txn::read(&mut Cursor::new(&whole[..end]), |_| Ok(())));
+        let (code, said) = refusal(read(&whole[..end]));
         assert!(code == 3 && said.contains("ends within a line"), "{:?}: {said}", &whole[..end]);
     }
 }
 
 #[test]
 fn mistakes_in_a_transaction_name_the_line() {
-    let read = |text: &str| txn::read(&mut Cursor::new(text.to_owned()), |_| Ok(()));
     let cases = [
         ("", 3, "Error: EOF"),
         (

@@ -14,12 +14,6 @@ fn start(source: &Cluster, destination: &Cluster, flags: &[&str]) -> Running {
     source.start_ctl(0, &[&["make-mirror", &url], flags].concat())
 }
 
-fn restart(cluster: &mut Cluster) {
-    cluster.kill(0);
-    cluster.members.start(0).expect("the binary runs");
-    cluster.wait_for_leader();
-}
-
 fn put(cluster: &Cluster, pairs: &[(&str, &str)]) {
     for (key, value) in pairs {
         assert_eq!(cluster.ctl(&["put", key, value], "").text(), "OK\n");
@@ -39,13 +33,13 @@ fn a_mirror_goes_on_after_lost_connections_and_a_compaction() {
     assert!(source.ctl(&["txn"], both).text().starts_with("SUCCESS"));
     there.until(&all, "/b/2\ntwo\n/b/3\nthree\n/b/4\nfour\n/b/own\n0\n");
 
-    restart(&mut there);
+    there.restart(&[]);
     put(&source, &[("/a/2", "new")]);
     there.until(&all, "/b/2\nnew\n/b/3\nthree\n/b/4\nfour\n/b/own\n0\n");
 
     // Compact while the mirror is stopped, so that its watch cannot replay the missed changes.
     mirror.signal(Signal::STOP);
-    restart(&mut source);
+    source.restart(&[]);
     assert_eq!(source.ctl(&["del", "/a/3"], "").text(), "1\n");
     put(&source, &[("/a/2", "newer"), ("/a/5", "five"), ("/a/2", "newest")]);
     let header = source.ctl(&["get", "/x", "-w", "fields"], "");

@@ -10,8 +10,7 @@ use holdfast_storage::test_aids::skipped;
 use crate::world::{Ended, ctl, holdfast};
 
 fn page(words: &str) -> String {
-    let args: Vec<Vec<u8>> = words.split(' ').map(|word| word.as_bytes().to_vec()).collect();
-    match command_line::parse(&args) {
+    match command_line::parse(&crate::bytes(&Vec::from_iter(words.split(' ')))) {
         Ok(Parsed::Help(page)) => page,
         other => panic!("{words}: {other:?}"),
     }

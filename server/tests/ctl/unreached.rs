@@ -88,24 +88,17 @@ fn a_watch_names_the_cause_while_it_waits() {
 fn mistakes_with_tls_are_named_unless_another_endpoint_serves() {
     let (mut cluster, files) = (Cluster::start("unreached", 1), folder("unreached-files"));
     let made = rcgen::generate_simple_self_signed(["other".to_owned()]).expect("it is made");
-    let [cert, key] = [("cert", made.cert.pem()), ("key", made.signing_key.serialize_pem())].map(
-        |(name, pem)| {
-            let path = files.path().join(name);
-            std::fs::write(&path, pem).expect("it is written");
-            path.display().to_string()
-        },
-    );
+    let [cert, key] = ["cert", "key"].map(|name| files.path().join(name).display().to_string());
+    std::fs::write(&cert, made.cert.pem()).expect("it is written");
+    std::fs::write(&key, made.signing_key.serialize_pem()).expect("it is written");
     let plain = &cluster.members.layout.client_address(0).to_string();
     let secure = &format!("127.0.0.1:{}", free_port().expect("a port is free"));
-    cluster.kill(0);
-    cluster.members.layout.flags.extend([
+    cluster.restart(&[
         format!("--listen-client-urls=http://{plain},https://{secure}"),
         format!("--cert-file={cert}"),
         format!("--key-file={key}"),
         format!("--trusted-ca-file={cert}"),
     ]);
-    cluster.members.start(0).expect("the binary runs");
-    cluster.wait_for_leader();
     let trusting = "get a --insecure-skip-tls-verify";
     let checking = format!("get a --cacert={cert}");
     thread::scope(|scope| {

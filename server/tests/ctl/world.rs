@@ -9,7 +9,7 @@
 
 use std::ffi::OsStr;
 use std::fmt::{self, Debug, Formatter};
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
@@ -55,23 +55,28 @@ impl Cluster {
         self.members.kill(at).expect("it runs");
     }
 
+    /// Kills the only member, and starts it again with these further flags.
+    pub(crate) fn restart(&mut self, flags: &[String]) {
+        self.kill(0);
+        self.members.layout.flags.extend_from_slice(flags);
+        self.members.start(0).expect("the binary runs");
+        self.wait_for_leader();
+    }
+
     /// Waits until the remaining members can commit again.
     pub(crate) fn wait_for_leader(&self) {
-        let start = Instant::now();
-        while self.ctl(&["get", "ready"], "").code != 0 {
-            assert!(start.elapsed() < PATIENCE, "nobody leads");
-        }
+        self.poll(&["get", "ready"], "a leader", |ended| ended.code == 0);
     }
 
     /// Runs the client repeatedly until it prints `expected`.
     pub(crate) fn until(&self, args: &[&str], expected: &str) {
+        self.poll(args, expected, |ended| ended.out == expected.as_bytes());
+    }
+
+    fn poll(&self, args: &[&str], what: &str, is_wanted: impl Fn(&Ended) -> bool) {
         let start = Instant::now();
-        loop {
-            let ended = self.ctl(args, "");
-            if ended.out == expected.as_bytes() {
-                return;
-            }
-            assert!(start.elapsed() < PATIENCE, "{expected:?} is expected: {ended:?}");
+        while let Some(ended) = Some(self.ctl(args, "")).filter(|ended| !is_wanted(ended)) {
+            assert!(start.elapsed() < PATIENCE, "{what:?} is expected: {ended:?}");
         }
     }
 
@@ -191,19 +196,19 @@ impl Running {
 
     /// The next line that the client prints.
     pub(crate) fn line(&mut self) -> String {
-        match self.lines.recv_timeout(PATIENCE) {
-            Ok(line) => {
-                self.said.push(line.clone());
-                line
-            }
-            Err(_) => {
-                let _ = self.child.kill();
-                let mut err = String::new();
-                let stderr = self.child.stderr.as_mut().expect("it was asked for");
-                let _ = stderr.read_to_string(&mut err);
-                panic!("nothing follows {:?}: {err}", self.said)
-            }
-        }
+        let Ok(line) = self.lines.recv_timeout(PATIENCE) else {
+            let _ = self.child.kill();
+            let err = self.errors();
+            panic!("nothing follows {:?}: {err}", self.said)
+        };
+        self.said.push(line.clone());
+        line
+    }
+
+    /// The standard error of a client that has ended.
+    fn errors(&mut self) -> String {
+        let stderr = self.child.stderr.take().expect("it was asked for");
+        std::io::read_to_string(stderr).expect("it said text")
     }
 
     pub(crate) fn lines(&mut self, count: usize) -> Vec<String> {
@@ -230,9 +235,7 @@ impl Running {
             assert!(start.elapsed() < PATIENCE, "it does not end after {:?}", self.said);
             std::thread::sleep(Duration::from_millis(5));
         };
-        let mut err = String::new();
-        let stderr = self.child.stderr.take().expect("it was asked for");
-        BufReader::new(stderr).read_to_string(&mut err).expect("it said text");
+        let err = self.errors();
         let out = self.lines.iter().map(|line| line + "\n").collect::<String>().into_bytes();
         Ended { code: status.code().unwrap_or(-1), out, err }
     }

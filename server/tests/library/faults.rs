@@ -61,16 +61,11 @@ async fn withheld_watch_events_do_not_use_up_the_connections_flow_control_window
     let cluster = Cluster::start().await?;
     let endpoint = Endpoint::from_shared(cluster.client_urls().remove(0)).expect("it is a URL");
     let channel = endpoint.initial_connection_window_size(65_535).connect_lazy();
-    let create = pb::WatchCreateRequest { key: "a".into(), ..Default::default() };
-    let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-    let watch = pb::WatchClient::new(channel.clone()).watch(tokio_stream::once(create)).await;
-    let _watch = watch.expect("it is created");
+    let _watch = watch_a(channel.clone(), 0).await;
+    let mut kv = pb::KvClient::new(channel);
     let puts = async {
         for _ in 0..5 {
-            pb::KvClient::new(channel.clone())
-                .put(put_a(vec![7; 100_000]))
-                .await
-                .expect("it is answered");
+            kv.put(put_a(vec![7; 100_000])).await.expect("it is answered");
         }
     };
     during(cluster.compact_during_reconnect(LONG), puts).await;
@@ -110,12 +105,11 @@ fn put_a(value: impl Into<bytes::Bytes>) -> pb::PutRequest {
     pb::PutRequest { key: "a".into(), value: value.into(), ..Default::default() }
 }
 
-async fn watch_a(channel: Channel) -> Result<Streaming<pb::WatchResponse>, tonic::Status> {
-    let create =
-        pb::WatchCreateRequest { key: "a".into(), start_revision: 1, ..Default::default() };
+async fn watch_a(channel: Channel, start_revision: i64) -> Streaming<pb::WatchResponse> {
+    let create = pb::WatchCreateRequest { key: "a".into(), start_revision, ..Default::default() };
     let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
     let mut client = pb::WatchClient::new(channel);
-    Ok(client.watch(tokio_stream::once(create)).await?.into_inner())
+    client.watch(tokio_stream::once(create)).await.expect("it is created").into_inner()
 }
 
 #[tokio::test]
@@ -167,7 +161,7 @@ async fn a_write_takes_effect_while_its_answer_is_delayed() -> Outcome {
 async fn a_watch_on_a_half_open_connection_gets_neither_events_nor_an_error() -> Outcome {
     let cluster = Cluster::start().await?;
     let connection = channel(&cluster.client_urls()[0]).await;
-    let mut watch = watch_a(connection.clone()).await.expect("it is created");
+    let mut watch = watch_a(connection.clone(), 1).await;
     watch.message().await.expect("it is created");
     // Any byte from the client breaks a half-open connection. This call ends only after the client's
     // earlier frames have arrived, such as its acknowledgement of the HTTP/2 settings.
@@ -185,8 +179,7 @@ async fn a_stream_breaks_between_its_first_answer_and_its_first_event() -> Outco
     cluster.client().put("a", "1").await?;
     cluster.restart_member(0, Duration::ZERO).await?;
     cluster.break_stream(1);
-    let connection = channel(&cluster.client_urls()[0]).await;
-    let mut watch = watch_a(connection).await.expect("it is created");
+    let mut watch = watch_a(channel(&cluster.client_urls()[0]).await, 1).await;
     assert!(watch.message().await.expect("one message arrives").is_some_and(|first| first.created));
     watch.message().await.expect_err("the connection has broken");
     Ok(())

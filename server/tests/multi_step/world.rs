@@ -218,15 +218,14 @@ impl World {
     }
 
     pub(crate) fn ask(&mut self, query: Query) -> Answered {
+        let header = Header { revision: self.store.mark().revision, term: Term(1) };
         let op = match query {
             Query::RangePiece(asked) => {
-                let header = Header { revision: self.store.mark().revision, term: Term(1) };
                 let mut scan = RangeScan::new(&self.store, &asked)?.without_count();
                 while !scan.step(&self.store, &mut Budget::new(3, 100)).expect("memory works") {}
                 return Ok(Answer { header, body: AnswerBody::Range(scan.into_answer()) });
             }
             Query::Range(asked) => {
-                let header = Header { revision: self.store.mark().revision, term: Term(1) };
                 return match range(&self.store, &asked, None) {
                     Ok(answer) => Ok(Answer { header, body: AnswerBody::Range(answer) }),
                     Err(ReadError::Rejection(rejection)) => Err(rejection),
@@ -351,10 +350,7 @@ fn request(call: &[&str]) -> Parsed<(Method, Vec<u8>)> {
         }
         ["resign"] => (Method::Resign, Vec::new()),
         ["stream", key, ref options @ ..] => {
-            let mut request = etcdserverpb::RangeRequest {
-                key: text(key),
-                ..etcdserverpb::RangeRequest::default()
-            };
+            let mut request = etcdserverpb::RangeRequest { key: text(key), ..Default::default() };
             for option in options {
                 match option.split_once('=') {
                     Some(("limit", limit)) => request.limit = number(limit)?,
