@@ -10,7 +10,7 @@
 
 use std::error::Error;
 use std::fmt::{self, Display, Formatter};
-use std::future::{Ready, pending, ready};
+use std::future::{pending, ready};
 use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
@@ -26,7 +26,6 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
 use tonic::client::Grpc;
-use tonic::codegen::Service;
 use tonic::codegen::tokio_stream::Stream;
 use tonic::metadata::MetadataMap;
 use tonic::transport::{Channel, Endpoint};
@@ -77,8 +76,11 @@ impl Link {
     ) -> io::Result<Link> {
         let (said, mut phase) = watch::channel(Phase::Silent);
         let failure = Arc::new(OnceLock::new());
-        let once = Once(Some(MonitoredStream { stream, said, failure: failure.clone() }));
-        let channel = endpoint.connect_with_connector(once).await.map_err(io::Error::other)?;
+        let mut stream = Some(MonitoredStream { stream, said, failure: failure.clone() });
+        // When the connection breaks, tonic asks for another stream and gets an error.
+        let once = move |_: http::Uri| ready(stream.take().map(TokioIo::new).ok_or(Unsent));
+        let channel = endpoint.connect_with_connector(tower::service_fn(once));
+        let channel = channel.await.map_err(io::Error::other)?;
         // Sets no limit on requests, because the callers have already checked their size.
         let grpc = Grpc::new(channel).max_encoding_message_size(usize::MAX);
         let link = Link { grpc: grpc.max_decoding_message_size(receive_max), phase: phase.clone() };
@@ -126,12 +128,9 @@ impl Link {
         request: Bytes,
     ) -> BoxFuture<'_, Result<Bytes, Fault>> {
         Box::pin(async move {
-            let mut grpc = self.grpc.clone();
+            let mut grpc = self.ready().await?;
             let request = Request::from_parts(metadata, Default::default(), request);
-            let result = match grpc.ready().await {
-                Ok(()) => grpc.unary(request, PathAndQuery::from_static(path), Raw).await,
-                Err(cause) => Err(Status::from_error(cause.into())),
-            };
+            let result = grpc.unary(request, PathAndQuery::from_static(path), Raw).await;
             result.map(tonic::Response::into_inner).map_err(Fault::of)
         })
     }
@@ -153,14 +152,17 @@ impl Link {
         requests: BoxStream<'static, Bytes>,
     ) -> BoxFuture<'_, Result<Streaming<Bytes>, Fault>> {
         Box::pin(async move {
-            let mut grpc = self.grpc.clone();
+            let mut grpc = self.ready().await?;
             let request = Request::from_parts(metadata, Default::default(), requests);
-            let result = match grpc.ready().await {
-                Ok(()) => grpc.streaming(request, PathAndQuery::from_static(path), Raw).await,
-                Err(cause) => Err(Status::from_error(cause.into())),
-            };
+            let result = grpc.streaming(request, PathAndQuery::from_static(path), Raw).await;
             result.map(tonic::Response::into_inner).map_err(Fault::of)
         })
+    }
+
+    async fn ready(&self) -> Result<Grpc<Channel>, Fault> {
+        let mut grpc = self.grpc.clone();
+        grpc.ready().await.map_err(|cause| Fault::of(Status::from_error(cause.into())))?;
+        Ok(grpc)
     }
 }
 
@@ -206,24 +208,6 @@ const CUT_SHORT: &str = "missing grpc-status trailer";
 fn sizes(text: &str) -> Option<(&str, &str)> {
     let (found, rest) = text.split_once(" bytes, the limit is: ")?;
     Some((found, rest.strip_suffix(" bytes")?))
-}
-
-/// Gives tonic the stream once. When the connection breaks, tonic asks for another one and gets an
-/// error.
-struct Once<T>(Option<MonitoredStream<T>>);
-
-impl<T> Service<http::Uri> for Once<T> {
-    type Response = TokioIo<MonitoredStream<T>>;
-    type Error = Unsent;
-    type Future = Ready<Result<Self::Response, Unsent>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Unsent>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, _: http::Uri) -> Self::Future {
-        ready(self.0.take().map(TokioIo::new).ok_or(Unsent))
-    }
 }
 
 /// The connection had broken before the call.

@@ -11,7 +11,7 @@
 use prost::Message;
 
 use crate::error::Error;
-use crate::state::{Member, flag, object};
+use crate::state::{Member, field, object};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemberChange {
@@ -44,7 +44,7 @@ impl MemberChange {
         let id = change.member;
         let member = || Member::read(id, &change.context);
         Ok(match change.kind {
-            0 | 3 if flag(&object(&change.context)?, "isPromote")? => Self::Promote(id),
+            0 | 3 if field(&object(&change.context)?, "isPromote")? => Self::Promote(id),
             0 | 3 => Self::Add(member()?),
             1 => Self::Remove(id),
             2 => Self::Update(id, member()?.peer_urls),

@@ -6,7 +6,6 @@
 //!
 //! AWS-LC computes the checksum. It has vector code for processors without SHA instructions.
 
-use std::fmt::Write as _;
 use std::io::{self, Write};
 
 use aws_lc_rs::digest::{Context, SHA256};
@@ -61,10 +60,7 @@ pub fn check_sum(source: &(impl ReadAt + ?Sized)) -> Result<Sum, Error> {
 }
 
 fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        write!(text, "{byte:02x}").expect("a String takes everything");
-        text
-    })
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// A writer that forwards all bytes, and appends their checksum at the end.

@@ -24,6 +24,7 @@ use std::ops::Range;
 
 use holdfast_bolt::{ReadAt, Reader};
 use prost::Message;
+use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
 use crate::error::Error;
@@ -221,11 +222,11 @@ impl ConfState {
     fn read(value: &[u8]) -> Result<Self, Error> {
         let fields = object(value)?;
         Ok(Self {
-            voters: ids(&fields, "voters")?,
-            learners: ids(&fields, "learners")?,
-            voters_outgoing: ids(&fields, "voters_outgoing")?,
-            learners_next: ids(&fields, "learners_next")?,
-            auto_leave: flag(&fields, "auto_leave")?,
+            voters: field(&fields, "voters")?,
+            learners: field(&fields, "learners")?,
+            voters_outgoing: field(&fields, "voters_outgoing")?,
+            learners_next: field(&fields, "learners_next")?,
+            auto_leave: field(&fields, "auto_leave")?,
         })
     }
 
@@ -249,8 +250,8 @@ impl ConfState {
 impl Downgrade {
     fn read(value: &[u8]) -> Result<Self, Error> {
         let fields = object(value)?;
-        let target_version = string(&fields, "target-version")?;
-        Ok(Self { target_version, enabled: flag(&fields, "enabled")? })
+        let target_version = field(&fields, "target-version")?;
+        Ok(Self { target_version, enabled: field(&fields, "enabled")? })
     }
 }
 
@@ -259,10 +260,10 @@ impl Member {
         let fields = object(value)?;
         Ok(Self {
             id,
-            name: string(&fields, "name")?,
-            peer_urls: strings(&fields, "peerURLs")?,
-            client_urls: strings(&fields, "clientURLs")?,
-            is_learner: flag(&fields, "isLearner")?,
+            name: field(&fields, "name")?,
+            peer_urls: field(&fields, "peerURLs")?,
+            client_urls: field(&fields, "clientURLs")?,
+            is_learner: field(&fields, "isLearner")?,
         })
     }
 
@@ -353,37 +354,14 @@ pub(crate) fn object(value: &[u8]) -> Result<Fields, Error> {
     }
 }
 
-/// Parses the field `name`. `None` if it is missing or `null`, which Go writes for an empty list.
-fn field<T>(
+/// Parses the field `name`. It has its default if it is missing or `null`, which Go writes for an
+/// empty list.
+pub(crate) fn field<T: DeserializeOwned + Default>(
     fields: &Fields,
     name: &str,
-    read: impl Fn(&Value) -> Option<T>,
-) -> Result<Option<T>, Error> {
-    match fields.get(name) {
-        None | Some(Value::Null) => Ok(None),
-        Some(value) => read(value)
-            .map(Some)
-            .ok_or_else(|| Error::malformed(format!("{name} cannot be {value}"))),
-    }
-}
-
-fn list<T>(value: &Value, read: impl Fn(&Value) -> Option<T>) -> Option<Vec<T>> {
-    value.as_array()?.iter().map(read).collect()
-}
-
-fn ids(fields: &Fields, name: &str) -> Result<Vec<u64>, Error> {
-    Ok(field(fields, name, |value| list(value, Value::as_u64))?.unwrap_or_default())
-}
-
-fn strings(fields: &Fields, name: &str) -> Result<Vec<String>, Error> {
-    let read = |value: &Value| value.as_str().map(str::to_owned);
-    Ok(field(fields, name, |value| list(value, read))?.unwrap_or_default())
-}
-
-fn string(fields: &Fields, name: &str) -> Result<String, Error> {
-    Ok(field(fields, name, |value| value.as_str().map(str::to_owned))?.unwrap_or_default())
-}
-
-pub(crate) fn flag(fields: &Fields, name: &str) -> Result<bool, Error> {
-    Ok(field(fields, name, Value::as_bool)?.unwrap_or_default())
+) -> Result<T, Error> {
+    let Some(value) = fields.get(name).filter(|value| !value.is_null()) else {
+        return Ok(T::default());
+    };
+    T::deserialize(value).map_err(|_| Error::malformed(format!("{name} cannot be {value}")))
 }

@@ -19,7 +19,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt};
 use holdfast_core::store::Cause;
-use holdfast_http::client as http1;
+use holdfast_http::client::{self as http1, Io};
 use holdfast_net::runtime::dial;
 use holdfast_net::runtime::tokio_runtime::prepared;
 use holdfast_net::tls::{MaybeTls, TlsStream};
@@ -37,12 +37,11 @@ use object_store::client::{
     HttpResponseBody, HttpService,
 };
 use rustls::{ClientConfig, ClientConnection, Connection};
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use answers::Asked;
-use progress::{Meter, Metered};
+use progress::Meter;
 use proxy::{Proxies, Proxy};
 
 use crate::datadir::cause::unfit;
@@ -181,7 +180,7 @@ impl Network {
         uri: &Uri,
         proxy: Option<&Proxy>,
         meter: &Meter,
-    ) -> io::Result<MaybeTls<MaybeTls<Metered>>> {
+    ) -> io::Result<impl Io + use<>> {
         let target = address_of(uri);
         let first = proxy.map_or(&target, |proxy| &proxy.address);
         let late = |_| io::Error::other("the server did not accept a connection in time");
@@ -199,7 +198,7 @@ impl Network {
         meter.while_moving(handshakes).await?
     }
 
-    async fn secured<S: AsyncRead + AsyncWrite + Unpin>(
+    async fn secured<S: Io>(
         &self,
         stream: S,
         address: &str,

@@ -215,25 +215,8 @@ pub(super) fn children(node: &Value) -> impl Iterator<Item = (&String, &Value)> 
 /// Nanoseconds since 1970, of a time such as `2026-12-24T09:00:00.5+01:00`. `None` for Go's time
 /// "never", which is in the year 1.
 fn nanoseconds(text: &str) -> Option<i64> {
-    let number = |text: &str, at: usize, digits: usize| {
-        text.get(at..at + digits)?.parse::<u32>().ok().map(i64::from)
-    };
-    let (year, month, day) = (number(text, 0, 4)?, number(text, 5, 2)?, number(text, 8, 2)?);
-    // A year that begins in March has its leap day at the end.
-    let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
-    let days = year * 365 + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day;
-    let rest = text.get(19..)?;
-    let (fraction, zone) = rest.split_at(rest.find(['Z', '+', '-'])?);
-    let offset = if zone == "Z" { 0 } else { number(zone, 1, 2)? * 60 + number(zone, 4, 2)? };
-    let offset = if zone.starts_with('-') { -offset } else { offset };
-    let hours = (days - DAYS_UP_TO_1970) * 24 + number(text, 11, 2)?;
-    let seconds = (hours * 60 + number(text, 14, 2)? - offset) * 60 + number(text, 17, 2)?;
-    let fraction = number(&format!("{:0<9}", fraction.trim_start_matches('.')), 0, 9)?;
-    seconds.checked_mul(1_000_000_000)?.checked_add(fraction)
+    chrono::DateTime::parse_from_rfc3339(text).ok()?.timestamp_nanos_opt()
 }
-
-/// The day number of 1 January 1970, counting 1 March of the year 0 as day 1.
-const DAYS_UP_TO_1970: i64 = 719_469;
 
 #[cfg(test)]
 mod tests {

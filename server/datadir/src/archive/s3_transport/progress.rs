@@ -7,16 +7,16 @@
 //! seconds.
 
 use std::io;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use holdfast_http::client::Io;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+use tokio_util::io::{InspectReader, InspectWriter};
 
 #[derive(Clone)]
 pub(super) struct Meter {
@@ -30,8 +30,12 @@ impl Meter {
         Meter { limit, read: Arc::default(), written: Arc::default() }
     }
 
-    pub(super) fn on(&self, stream: TcpStream) -> Metered {
-        Metered { stream, meter: self.clone() }
+    pub(super) fn on(&self, stream: TcpStream) -> impl Io + use<> {
+        let count = |sum: Arc<AtomicU64>| {
+            move |bytes: &[u8]| _ = sum.fetch_add(bytes.len() as u64, Relaxed)
+        };
+        let reader = InspectReader::new(stream, count(self.read.clone()));
+        InspectWriter::new(reader, count(self.written.clone()))
     }
 
     /// Waits for `work`. Times out if the connection stops transferring bytes.
@@ -61,58 +65,6 @@ impl Meter {
                 return Err(io::Error::new(io::ErrorKind::TimedOut, why));
             }
         }
-    }
-}
-
-pub(super) struct Metered {
-    stream: TcpStream,
-    meter: Meter,
-}
-
-impl AsyncRead for Metered {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let before = buffer.filled().len();
-        ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
-        self.meter.read.fetch_add((buffer.filled().len() - before) as u64, Relaxed);
-        Poll::Ready(Ok(()))
-    }
-}
-
-impl AsyncWrite for Metered {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        let written = ready!(Pin::new(&mut self.stream).poll_write(context, bytes))?;
-        self.meter.written.fetch_add(written as u64, Relaxed);
-        Poll::Ready(Ok(written))
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        parts: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        let written = ready!(Pin::new(&mut self.stream).poll_write_vectored(context, parts))?;
-        self.meter.written.fetch_add(written as u64, Relaxed);
-        Poll::Ready(Ok(written))
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }
 
