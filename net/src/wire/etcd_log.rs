@@ -194,18 +194,11 @@ fn decode<M: Message + Default>(message: Bytes) -> Result<M, String> {
 }
 
 fn change(kind: u32, message: &Bytes) -> Result<Op, GrpcStatus> {
+    let reader = read::Reader::new(message);
     Ok(match kind {
-        PUT => {
-            let mut request = pb::PutRequest::default();
-            read::put_request(read::Reader::new(message), &mut request)?;
-            Op::Put(kv::put(request)?)
-        }
-        DELETE_RANGE => {
-            let mut request = pb::DeleteRangeRequest::default();
-            read::delete_request(read::Reader::new(message), &mut request)?;
-            Op::DeleteRange(kv::delete_range(request)?)
-        }
-        _ => Op::Txn(txn::logged(message)?),
+        PUT => Op::Put(kv::put(reader.read(read::put_request)?)?),
+        DELETE_RANGE => Op::DeleteRange(kv::delete_range(reader.read(read::delete_request)?)?),
+        _ => Op::Txn(txn::parsed(message, usize::MAX)?),
     })
 }
 

@@ -20,14 +20,12 @@ use crate::payload::{Payload, PayloadBuilder, shared_len};
 use crate::proto::etcdserverpb as pb;
 
 pub(super) fn decode_range(message: &Bytes) -> Result<Query, GrpcStatus> {
-    let mut request = pb::RangeRequest::default();
-    read::range_request(read::Reader::new(message), &mut request)?;
+    let request = read::Reader::new(message).read(read::range_request)?;
     Ok(Query::Range(range(request)?))
 }
 
 pub(super) fn decode_put(message: &Bytes, limits: &WireLimits) -> Result<Query, GrpcStatus> {
-    let mut request = pb::PutRequest::default();
-    read::put_request(read::Reader::new(message), &mut request)?;
+    let request = read::Reader::new(message).read(read::put_request)?;
     let put = put(request)?;
     limits.check_size(message)?;
     Ok(Query::Write(Write::Put(put)))
@@ -37,8 +35,7 @@ pub(super) fn decode_delete_range(
     message: &Bytes,
     limits: &WireLimits,
 ) -> Result<Query, GrpcStatus> {
-    let mut request = pb::DeleteRangeRequest::default();
-    read::delete_request(read::Reader::new(message), &mut request)?;
+    let request = read::Reader::new(message).read(read::delete_request)?;
     let delete = delete_range(request)?;
     limits.check_size(message)?;
     Ok(Query::Write(Write::DeleteRange(delete)))

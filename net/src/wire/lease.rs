@@ -8,12 +8,10 @@ use super::header::Origin;
 use super::status::malformed_stream;
 use super::{read, write};
 use crate::call::GrpcStatus;
-use crate::proto::etcdserverpb as pb;
 
 pub(super) fn decode_keep_alive(message: &Bytes) -> Result<Query, GrpcStatus> {
-    let mut request = pb::LeaseKeepAliveRequest::default();
-    read::keep_alive_request(read::Reader::new(message), &mut request)
-        .map_err(|read::Malformed| malformed_stream())?;
+    let request = read::Reader::new(message).read(read::keep_alive_request);
+    let request = request.map_err(|read::Malformed| malformed_stream())?;
     Ok(Query::LeaseKeepAlive { id: LeaseId(request.id) })
 }
 

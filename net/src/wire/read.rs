@@ -68,6 +68,16 @@ impl<'a> Reader<'a> {
         Reader { message, at: 0, end: message.len() }
     }
 
+    /// The message that `merge` makes of an empty one and these bytes.
+    pub(super) fn read<M: Default, E>(
+        self,
+        merge: impl FnOnce(Self, &mut M) -> Result<(), E>,
+    ) -> Result<M, E> {
+        let mut message = M::default();
+        merge(self, &mut message)?;
+        Ok(message)
+    }
+
     /// The remaining bytes, as a slice that keeps the message in memory (law 3).
     fn bytes(&self) -> Bytes {
         self.message.slice(self.at..self.end)
@@ -107,12 +117,8 @@ impl<'a> Reader<'a> {
 
     fn nested(&mut self) -> Result<Reader<'a>, Malformed> {
         let len = usize::try_from(self.varint()?).map_err(|_| Malformed)?;
-        if len > self.end - self.at {
-            return Err(Malformed);
-        }
-        let nested = Reader { message: self.message, at: self.at, end: self.at + len };
-        self.at += len;
-        Ok(nested)
+        self.advance(len)?;
+        Ok(Reader { message: self.message, at: self.at - len, end: self.at })
     }
 
     /// Skips the content of a field. For a group, this includes its fields and its end. There is no
@@ -274,57 +280,27 @@ fn compare(mut r: Reader) -> Result<Compare, Malformed> {
     Ok(compare)
 }
 
+/// If the same member of a oneof occurs twice in a row, both are merged. Another member replaces the
+/// one before (law 1).
 fn request_op(mut r: Reader, scope: Scope) -> Result<RequestOp, Unreadable> {
+    use Request::{RequestDeleteRange, RequestPut, RequestRange, RequestTxn};
+    let inner = Scope { depth: scope.depth + 1, ..scope };
     let mut request = None;
     while let Some(field) = r.next()? {
-        request = match field {
-            (1, Value::Len(r)) => Some(Request::RequestRange(merged_range(r, request)?)),
-            (2, Value::Len(r)) => Some(Request::RequestPut(merged_put(r, request)?)),
-            (3, Value::Len(r)) => Some(Request::RequestDeleteRange(merged_delete(r, request)?)),
-            (4, Value::Len(r)) => Some(Request::RequestTxn(merged_txn(r, scope, request)?)),
-            _ => request,
-        };
+        let (number, Value::Len(r)) = field else { continue };
+        match (number, &mut request) {
+            (1, Some(RequestRange(range))) => range_request(r, range)?,
+            (2, Some(RequestPut(put))) => put_request(r, put)?,
+            (3, Some(RequestDeleteRange(delete))) => delete_request(r, delete)?,
+            (4, Some(RequestTxn(txn))) => txn_request(r, inner, txn)?,
+            (1, _) => request = Some(RequestRange(r.read(range_request)?)),
+            (2, _) => request = Some(RequestPut(r.read(put_request)?)),
+            (3, _) => request = Some(RequestDeleteRange(r.read(delete_request)?)),
+            (4, _) => request = Some(RequestTxn(r.read(|r, txn| txn_request(r, inner, txn))?)),
+            _ => {}
+        }
     }
     Ok(RequestOp { request })
-}
-
-// If the same member of a oneof occurs twice in a row, both are merged. Another member replaces the
-// one before (law 1).
-
-fn merged_range(r: Reader, before: Option<Request>) -> Result<RangeRequest, Malformed> {
-    let mut range = match before {
-        Some(Request::RequestRange(range)) => range,
-        _ => RangeRequest::default(),
-    };
-    range_request(r, &mut range)?;
-    Ok(range)
-}
-
-fn merged_put(r: Reader, before: Option<Request>) -> Result<PutRequest, Malformed> {
-    let mut put = match before {
-        Some(Request::RequestPut(put)) => put,
-        _ => PutRequest::default(),
-    };
-    put_request(r, &mut put)?;
-    Ok(put)
-}
-
-fn merged_delete(r: Reader, before: Option<Request>) -> Result<DeleteRangeRequest, Malformed> {
-    let mut delete = match before {
-        Some(Request::RequestDeleteRange(delete)) => delete,
-        _ => DeleteRangeRequest::default(),
-    };
-    delete_request(r, &mut delete)?;
-    Ok(delete)
-}
-
-fn merged_txn(r: Reader, scope: Scope, before: Option<Request>) -> Result<TxnRequest, Unreadable> {
-    let mut txn = match before {
-        Some(Request::RequestTxn(txn)) => txn,
-        _ => TxnRequest::default(),
-    };
-    txn_request(r, Scope { depth: scope.depth + 1, ..scope }, &mut txn)?;
-    Ok(txn)
 }
 
 #[cfg(test)]

@@ -36,10 +36,7 @@ use crate::proto::etcdserverpb::compare::TargetUnion;
 use crate::proto::etcdserverpb::request_op::Request;
 
 pub(super) fn decode(message: &Bytes, limits: &WireLimits) -> Result<Query, GrpcStatus> {
-    let mut request = pb::TxnRequest::default();
-    let scope = read::Scope::outermost(limits.txn_ops_max);
-    read::txn_request(read::Reader::new(message), scope, &mut request)?;
-    let txn = txn(request, limits.txn_ops_max)?;
+    let txn = parsed(message, limits.txn_ops_max)?;
     for branch in [&txn.success, &txn.failure] {
         if may_overlap(branch) {
             writes(branch)?;
@@ -51,15 +48,11 @@ pub(super) fn decode(message: &Bytes, limits: &WireLimits) -> Result<Query, Grpc
     Ok(Query::Txn(txn))
 }
 
-/// Decodes a transaction from etcd's log, where no limits apply.
-pub(super) fn logged(message: &Bytes) -> Result<Txn, GrpcStatus> {
-    let mut request = pb::TxnRequest::default();
-    read::txn_request(
-        read::Reader::new(message),
-        read::Scope::outermost(usize::MAX),
-        &mut request,
-    )?;
-    Ok(txn(request, usize::MAX)?)
+/// Decodes a transaction with only check 1. No other limit applies to those in etcd's log.
+pub(super) fn parsed(message: &Bytes, ops_max: usize) -> Result<Txn, GrpcStatus> {
+    let scope = read::Scope::outermost(ops_max);
+    let request = read::Reader::new(message).read(|r, txn| read::txn_request(r, scope, txn))?;
+    Ok(txn(request, ops_max)?)
 }
 
 /// Converts a transaction, and checks its size, compares and operations (check 1). `budget` is the
@@ -92,32 +85,22 @@ fn op(op: pb::RequestOp, budget: usize) -> Result<TxnOp, Rejection> {
 
 fn compare(request: pb::Compare) -> Compare {
     use pb::compare::CompareTarget as Wire;
-    let union = request.target_union;
-    let target = match Wire::try_from(request.target) {
-        Ok(Wire::Version) => CompareTarget::Version(number(Wire::Version, union)),
-        Ok(Wire::Create) => CompareTarget::Create(number(Wire::Create, union)),
-        Ok(Wire::Mod) => CompareTarget::Mod(number(Wire::Mod, union)),
-        Ok(Wire::Lease) => CompareTarget::Lease(number(Wire::Lease, union)),
-        Ok(Wire::Value) => match union {
-            Some(TargetUnion::Value(value)) => CompareTarget::Value(value),
-            _ => CompareTarget::Value(Bytes::new()),
-        },
-        Err(_) => CompareTarget::Unknown,
+    // The operand is 0 or empty if the oneof holds another field than `target` names.
+    let target = match (Wire::try_from(request.target), request.target_union) {
+        (Ok(Wire::Version), Some(TargetUnion::Version(v))) => CompareTarget::Version(v),
+        (Ok(Wire::Create), Some(TargetUnion::CreateRevision(v))) => CompareTarget::Create(v),
+        (Ok(Wire::Mod), Some(TargetUnion::ModRevision(v))) => CompareTarget::Mod(v),
+        (Ok(Wire::Lease), Some(TargetUnion::Lease(v))) => CompareTarget::Lease(v),
+        (Ok(Wire::Value), Some(TargetUnion::Value(value))) => CompareTarget::Value(value),
+        (Ok(Wire::Version), _) => CompareTarget::Version(0),
+        (Ok(Wire::Create), _) => CompareTarget::Create(0),
+        (Ok(Wire::Mod), _) => CompareTarget::Mod(0),
+        (Ok(Wire::Lease), _) => CompareTarget::Lease(0),
+        (Ok(Wire::Value), _) => CompareTarget::Value(Bytes::new()),
+        (Err(_), _) => CompareTarget::Unknown,
     };
     let keys = KeyRange::from_wire(request.key, request.range_end);
     Compare { keys, result: compare_result(request.result), target }
-}
-
-/// The operand of a compare. It is 0 if the oneof holds another field than `target` names.
-fn number(target: pb::compare::CompareTarget, union: Option<TargetUnion>) -> i64 {
-    use pb::compare::CompareTarget as Wire;
-    match (target, union) {
-        (Wire::Version, Some(TargetUnion::Version(v)))
-        | (Wire::Create, Some(TargetUnion::CreateRevision(v)))
-        | (Wire::Mod, Some(TargetUnion::ModRevision(v)))
-        | (Wire::Lease, Some(TargetUnion::Lease(v))) => v,
-        _ => 0,
-    }
 }
 
 fn compare_result(number: i32) -> CompareResult {
@@ -280,11 +263,11 @@ pub(super) fn encode(origin: Origin, header: Header, answer: &TxnAnswer, out: &m
 fn measure(answer: &TxnAnswer, sizes: &mut Vec<usize>) -> usize {
     let mut len = write::flag_len(2, answer.succeeded);
     for op in &answer.ops {
-        let at = sizes.len();
+        let (at, (field, revision)) = (sizes.len(), head(op));
         sizes.push(0);
-        let size = measure_op(op, sizes);
+        let size = header::inner_len(revision) + measure_op(op, sizes);
         sizes[at] = size;
-        len += write::framed_len(RESPONSES, write::framed_len(op_field(op), size));
+        len += write::framed_len(RESPONSES, write::framed_len(field, size));
     }
     len
 }
@@ -303,13 +286,11 @@ fn shared(answer: &TxnAnswer) -> usize {
 
 fn measure_op(op: &OpAnswer, sizes: &mut Vec<usize>) -> usize {
     match op {
-        OpAnswer::Range(revision, range) => header::inner_len(*revision) + kv::range_len(range),
-        OpAnswer::Put(revision, prev) => header::inner_len(*revision) + kv::put_len(prev.as_ref()),
-        OpAnswer::DeleteRange(revision, delete) => {
-            header::inner_len(*revision) + kv::delete_len(delete)
-        }
-        OpAnswer::Txn(txn) => header::inner_len(Revision(0)) + measure(txn, sizes),
-        OpAnswer::UnreadPut(revision, prev) => header::inner_len(*revision) + prev.encoded_len(),
+        OpAnswer::Range(_, range) => kv::range_len(range),
+        OpAnswer::Put(_, prev) => kv::put_len(prev.as_ref()),
+        OpAnswer::DeleteRange(_, delete) => kv::delete_len(delete),
+        OpAnswer::Txn(txn) => measure(txn, sizes),
+        OpAnswer::UnreadPut(_, prev) => prev.encoded_len(),
     }
 }
 
@@ -317,43 +298,31 @@ fn write_txn(answer: &TxnAnswer, sizes: &mut std::vec::IntoIter<usize>, out: &mu
     write::flag(out, 2, answer.succeeded);
     for op in &answer.ops {
         let size = sizes.next().expect("measure noted a size for each operation");
-        write::open(out, RESPONSES, write::framed_len(op_field(op), size));
-        write::open(out, op_field(op), size);
+        let (field, revision) = head(op);
+        write::open(out, RESPONSES, write::framed_len(field, size));
+        write::open(out, field, size);
+        header::write_inner(revision, out);
         write_op(op, sizes, out);
     }
 }
 
 fn write_op(op: &OpAnswer, sizes: &mut std::vec::IntoIter<usize>, out: &mut PayloadBuilder) {
     match op {
-        OpAnswer::Range(revision, range) => {
-            header::write_inner(*revision, out);
-            kv::write_range(range, out);
-        }
-        OpAnswer::Put(revision, prev) => {
-            header::write_inner(*revision, out);
-            kv::write_put(prev.as_ref(), out);
-        }
-        OpAnswer::DeleteRange(revision, delete) => {
-            header::write_inner(*revision, out);
-            kv::write_delete(delete, out);
-        }
-        OpAnswer::Txn(txn) => {
-            header::write_inner(Revision(0), out);
-            write_txn(txn, sizes, out);
-        }
-        OpAnswer::UnreadPut(revision, prev) => {
-            header::write_inner(*revision, out);
-            kv::write_pairs(prev, out);
-        }
+        OpAnswer::Range(_, range) => kv::write_range(range, out),
+        OpAnswer::Put(_, prev) => kv::write_put(prev.as_ref(), out),
+        OpAnswer::DeleteRange(_, delete) => kv::write_delete(delete, out),
+        OpAnswer::Txn(txn) => write_txn(txn, sizes, out),
+        OpAnswer::UnreadPut(_, prev) => kv::write_pairs(prev, out),
     }
 }
 
-fn op_field(op: &OpAnswer) -> u32 {
+/// The field of an operation's answer in `ResponseOp`, and the revision in its header.
+fn head(op: &OpAnswer) -> (u32, Revision) {
     match op {
-        OpAnswer::Range(..) => 1,
-        OpAnswer::Put(..) | OpAnswer::UnreadPut(..) => 2,
-        OpAnswer::DeleteRange(..) => 3,
-        OpAnswer::Txn(_) => 4,
+        OpAnswer::Range(revision, _) => (1, *revision),
+        OpAnswer::Put(revision, _) | OpAnswer::UnreadPut(revision, _) => (2, *revision),
+        OpAnswer::DeleteRange(revision, _) => (3, *revision),
+        OpAnswer::Txn(_) => (4, Revision(0)),
     }
 }
 
