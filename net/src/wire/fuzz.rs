@@ -9,45 +9,12 @@ use super::{WireLimits, decode_health_check, decode_query, decode_watch, read};
 use crate::call::Method;
 use crate::proto::etcdserverpb as pb;
 
-const QUERIES: [Method; 30] = [
-    Method::Range,
-    Method::Put,
-    Method::DeleteRange,
-    Method::Txn,
-    Method::Compact,
-    Method::LeaseGrant,
-    Method::LeaseRevoke,
-    Method::LeaseKeepAlive,
-    Method::LeaseTimeToLive,
-    Method::LeaseLeases,
-    Method::MemberList,
-    Method::Status,
-    Method::Alarm,
-    Method::AuthEnable,
-    Method::AuthDisable,
-    Method::AuthStatus,
-    Method::Authenticate,
-    Method::UserAdd,
-    Method::UserGet,
-    Method::UserList,
-    Method::UserDelete,
-    Method::UserChangePassword,
-    Method::UserGrantRole,
-    Method::UserRevokeRole,
-    Method::RoleAdd,
-    Method::RoleGet,
-    Method::RoleList,
-    Method::RoleDelete,
-    Method::RoleGrantPermission,
-    Method::RoleRevokePermission,
-];
-
 /// Decodes `data` as each type of request. Panics only if a law of [`wire`](super) is broken: a
 /// message that both prost and the hand-written readers accept must have the same result in both.
 pub fn fuzz_wire(data: &[u8]) {
     let message = Bytes::copy_from_slice(data);
     let limits = WireLimits { txn_ops_max: 8, request_bytes_max: 512 };
-    for method in QUERIES {
+    for method in Method::all() {
         drop(decode_query(method, &message, &limits));
     }
     drop(decode_watch(&message));
