@@ -42,20 +42,18 @@ struct OpenTree {
 
 impl<W: Write> Writer<W> {
     /// Writes the meta pages and the list of free pages.
-    pub fn new(layout: Layout, sink: W) -> Result<Self, WriteError> {
+    pub fn new(layout: Layout, mut sink: W) -> Result<Self, WriteError> {
         let Layout { buckets, root, pages } = layout;
         let written = Vec::with_capacity(buckets.len());
-        let waiting = buckets.into_iter();
-        let mut writer = Self { sink, waiting, open: None, written, root };
         // bbolt writes transaction n to meta page n % 2.
         for (id, transaction) in [(0, 2), (1, 1)] {
-            let root = writer.root.root();
-            let page_size = PAGE as u32;
+            let (root, page_size) = (root.root(), PAGE as u32);
             let meta = Meta { page_size, root, sequence: 0, freelist: 2, pages, transaction };
-            writer.small_page(Header { id, kind: META, count: 0, overflow: 0 }, &meta.encode())?;
+            let header = Header { id, kind: META, count: 0, overflow: 0 };
+            write_page(&mut sink, header, &[&meta.encode()])?;
         }
-        writer.small_page(Header { id: 2, kind: FREELIST, count: 0, overflow: 0 }, &[])?;
-        Ok(writer)
+        write_page(&mut sink, Header { id: 2, kind: FREELIST, count: 0, overflow: 0 }, &[])?;
+        Ok(Self { sink, waiting: buckets.into_iter(), open: None, written, root })
     }
 
     /// Begins the next bucket.
@@ -115,10 +113,6 @@ impl<W: Write> Writer<W> {
     fn close_bucket(&mut self) -> Result<(), WriteError> {
         let Some(OpenBucket { name, tree }) = self.open.take() else { return Ok(()) };
         tree.finish(&mut self.sink).map_err(|error| within(&name, error))
-    }
-
-    fn small_page(&mut self, header: Header, content: &[u8]) -> Result<(), WriteError> {
-        write_page(&mut self.sink, header, &[content])
     }
 }
 
