@@ -36,8 +36,8 @@ pub struct Limits {
     /// Bytes proposed and not yet committed, or committed and not yet applied, beyond which
     /// proposals wait.
     pub uncommitted_bytes_max: u64,
-    /// Most append messages in flight to one follower, each of at most `entry_bytes_max`. A
-    /// follower with a stalled disk must keep them in memory. Each heartbeat allows one more small one.
+    /// The entries in flight to one follower fit into this many appends of `entry_bytes_max`. A
+    /// follower with a stalled disk must keep them in memory.
     pub append_messages_in_flight_max: usize,
     /// Largest replicated request, in bytes as etcd counts them (`--max-request-bytes`).
     pub request_bytes_max: usize,

@@ -23,6 +23,7 @@
 //!     (`raft/raw/resending.rs`).
 //! 12. A follower does not answer an append that only brings a new commit index
 //!     (`raft/raw/commit_notices.rs`).
+//! 13. The appends in flight are bounded by their bytes (`raft/raw/window.rs`).
 //!
 //! The followers' timeouts (rule 1) follow the order of the members' ids. The longest is less than
 //! twice the shortest, so in large clusters the longest timeouts can be equal.

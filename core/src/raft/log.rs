@@ -65,7 +65,10 @@ pub struct Log {
     terms: Vec<(u64, u64)>,
     cached: u64,
     entries: VecDeque<Entry>,
-    bytes: usize,
+    /// For each entry in memory, the bytes of all entries that were appended before it.
+    offsets: VecDeque<usize>,
+    /// The offset of the next entry.
+    end: usize,
     hard_state: HardState,
     conf_state: ConfState,
     checkpoint: SnapshotMeta,
@@ -135,6 +138,12 @@ impl Log {
         })
     }
 
+    /// The bytes of the entries from an index on; `None` if some of them are not in memory.
+    pub(crate) fn bytes_from(&self, from: Index) -> Option<usize> {
+        let place = usize::try_from(from.0.checked_sub(self.cached)?).ok()?;
+        Some(self.offsets.get(place).map_or(0, |offset| self.end - offset))
+    }
+
     pub fn first(&self) -> Index {
         Index(self.first)
     }
@@ -146,14 +155,16 @@ impl Log {
             (self.cached..=self.last().index.0 + 1).contains(&start),
             "raft appends inside the part of its log that is in memory"
         );
-        let dropped = self.entries.drain((start - self.cached) as usize..);
-        self.bytes -= dropped.map(|entry| entry.data.len()).sum::<usize>();
+        let kept = (start - self.cached) as usize;
+        self.entries.truncate(kept);
+        self.end = self.offsets.drain(kept..).next().unwrap_or(self.end);
         self.terms.retain(|(from, _)| *from < start);
         for entry in entries {
             if self.terms.last().is_none_or(|(_, term)| *term != entry.term) {
                 self.terms.push((entry.index, entry.term));
             }
-            self.bytes += entry.data.len();
+            self.offsets.push_back(self.end);
+            self.end += entry.data.len();
             self.entries.push_back(entry.clone());
         }
         self.fetches.get_mut().arrived.clear();
@@ -189,7 +200,7 @@ impl Log {
 
     /// Evicts old entries from memory until `bytes_max` remain, but no entry after `applied`.
     pub fn evict(&mut self, applied: Index, bytes_max: usize) {
-        while self.bytes > bytes_max && self.cached <= applied.0 {
+        while self.bytes_from(Index(self.cached)) > Some(bytes_max) && self.cached <= applied.0 {
             self.evict_below(self.cached + 1);
         }
     }
@@ -198,6 +209,7 @@ impl Log {
     pub(crate) fn evict_old(&mut self, upto: Index) {
         self.evict_below(upto.min(self.last().index).0 + 1);
         self.entries.shrink_to(2 * self.entries.len());
+        self.offsets.shrink_to(2 * self.offsets.len());
     }
 
     /// A snapshot has replaced the state. The log is empty, and starts after it.
@@ -244,10 +256,8 @@ impl Log {
 
     fn evict_below(&mut self, index: u64) {
         while self.cached < index {
-            match self.entries.pop_front() {
-                Some(entry) => self.bytes -= entry.data.len(),
-                None => assert!(self.cached <= self.checkpoint.at.index.0, "law 2"),
-            }
+            let evicted = self.entries.pop_front().zip(self.offsets.pop_front());
+            assert!(evicted.is_some() || self.cached <= self.checkpoint.at.index.0, "law 2");
             self.cached += 1;
         }
     }

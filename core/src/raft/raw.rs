@@ -12,6 +12,7 @@
 //! | `matched`, `next_idx` and `state` of a peer | `lower_matched` | The crate assumes that no member loses an acknowledged entry. |
 //! | `state` and `pending_snapshot` of a peer | `pause`, `resume` | The crate stops sending entries only while it waits for the end of a snapshot. |
 //! | `paused`, `ins` and `state` of a peer | `raw/resending.rs` | The crate takes each answer to a heartbeat for a sign that entries were lost. |
+//! | `ins` of a peer | `raw/window.rs` | The crate bounds the number of appends in flight, and not their bytes. |
 //! | `msgs` | `raw/commit_notices.rs` | The crate answers an append that only brings a new commit index. |
 //! | the entries of `raft_log` | `append` | A repair gets entries from members that do not lead. |
 //! | `raft_log.committed` | `commit_to` | A repair learns from the same members what is committed. |
@@ -40,6 +41,7 @@ use crate::id::{Index, MemberId, Position, Term};
 
 mod commit_notices;
 mod resending;
+mod window;
 
 /// A dummy `pending_snapshot` index that pauses a peer. No acknowledgement reaches this index, so
 /// only [`Raw::resume`] ends the pause.
@@ -65,12 +67,14 @@ impl Raw {
     }
 
     pub(super) fn step(&mut self, message: eraftpb::Message) -> raft::Result<()> {
-        match message.get_msg_type() {
+        let stepped = match message.get_msg_type() {
             eraftpb::MessageType::MsgHeartbeatResponse => self.step_heartbeat_response(message),
             eraftpb::MessageType::MsgAppendResponse => self.step_append_response(message),
             eraftpb::MessageType::MsgAppend => self.step_append(message),
             _ => self.0.step(message),
-        }
+        };
+        self.free_unused_slots();
+        stepped
     }
 
     pub(super) fn campaign(&mut self) -> raft::Result<()> {

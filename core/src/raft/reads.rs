@@ -1,6 +1,8 @@
 //! Groups linearizable reads, so that they share a read index (thesis 6.4).
 //!
-//! A reader joins the next batch. Each batch asks the leader once.
+//! A reader joins the next batch. Each batch asks the leader once. While few batches are in flight, the
+//! next one leaves at once. Further ones are spaced evenly over the round trip: if they left together,
+//! the next reader would wait for their answers first.
 //!
 //! The crate `raft` drops a request without notice if the leader has not committed an entry of its
 //! term yet. It also ignores a context that it has seen before. So a batch without an answer is
@@ -13,9 +15,15 @@ use std::time::Duration;
 use crate::id::{Incarnation, Index, MemberId};
 use crate::time::Instant;
 
-/// The most batches that may wait for the leader at a time. A higher limit would split up readers
-/// that can share a batch.
-const BATCHES_MAX: usize = 4;
+/// This many batches may wait for the leader before further ones are spaced. A higher number would
+/// split up readers that can share a batch.
+const PROMPT_BATCHES: usize = 4;
+
+/// Under load, this many gaps lie between the batches in flight. A reader waits for half a gap on average.
+const GAPS: u32 = 7;
+
+/// The shortest gap. Near members answer sooner, so they get only the prompt batches.
+const GAP_LEAST: Duration = Duration::from_millis(1);
 
 #[derive(Debug)]
 struct Batch<T> {
@@ -62,20 +70,31 @@ impl<T> Reads<T> {
     }
 
     /// Starts the next batch, and returns the context to ask the leader with. Returns `None` if no
-    /// reader waits, or if too many batches are in flight. After a timeout, the next batch starts
+    /// reader waits, or if the batch is not due yet. After a timeout, the next batch starts
     /// even without new readers, because its answer also serves the earlier batches.
     pub(crate) fn ask(&mut self, now: Instant) -> Option<Vec<u8>> {
         let is_recent = |batch: &Batch<T>| now.since(batch.asked) < self.retry_after;
         self.asked.retain(|_, batch| is_recent(batch) || !batch.readers.is_empty());
-        let recent = self.asked.values().filter(|batch| is_recent(batch)).count();
-        let is_overdue = recent == 0 && !self.asked.is_empty();
-        if self.gathering.is_empty() && !is_overdue || recent >= BATCHES_MAX {
+        let is_overdue = self.asked.last_key_value().is_some_and(|(_, last)| !is_recent(last));
+        if now < self.deadline() && !is_overdue {
             return None;
         }
         self.next += 1;
         let readers = std::mem::take(&mut self.gathering);
         self.asked.insert(self.next, Batch { asked: now, readers });
         Some(self.context(self.next))
+    }
+
+    /// When the next batch is due; [`Instant::NEVER`] if no reader waits for it.
+    pub(crate) fn deadline(&self) -> Instant {
+        let mut times = self.asked.values().map(|batch| batch.asked);
+        match (times.next(), times.next_back()) {
+            _ if self.gathering.is_empty() => Instant::NEVER,
+            (Some(first), Some(last)) if self.asked.len() >= PROMPT_BATCHES => {
+                last + GAP_LEAST.max(last.since(first).min(self.retry_after) / GAPS)
+            }
+            _ => Instant(0),
+        }
     }
 
     /// Retries all unanswered batches once a new leader can answer, because the requests to the

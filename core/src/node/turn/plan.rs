@@ -32,7 +32,7 @@ pub(in crate::node) struct TurnState {
     pub leads_alone: bool,
     /// A snapshot from a peer is being installed, and consensus waits for that.
     pub is_installing: bool,
-    /// The time of the next heartbeat, or of an earlier election.
+    /// The time of the next heartbeat, or of an earlier election or batch of reads.
     pub next_tick: Instant,
     /// This turn has reached the first entry of a term, a membership change, or an entry that it cannot
     /// apply. The work that follows from such an entry is done in the next turn.
@@ -167,7 +167,10 @@ impl Node {
             }),
             leads_alone: self.raft.leads_alone(),
             is_installing: self.raft.is_installing() || self.repairs.is_replacing_state(),
-            next_tick: self.next_tick.min(self.leadership.next_campaign()),
+            next_tick: self
+                .next_tick
+                .min(self.leadership.next_campaign())
+                .min(self.reads.deadline()),
             has_follow_up: self.last_turn.has_follow_up,
             proposals,
             entries: Entries {

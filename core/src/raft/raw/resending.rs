@@ -10,8 +10,6 @@
 //!  2. If that answer shows that the first append of a probe is lost, the probe ends, because the logs
 //!     are known to match. The window then has one append until the follower acknowledges a new entry.
 //!     So a follower that drops entries does not get a whole window of them each time.
-//!  3. Law 1 does not apply to a full window if the unsent entries are small. They leave as one append. Otherwise
-//!     a follower with a slow disk would get them only after its flush, and they would wait for a second one.
 //!
 //! Worked example: n3 has the entries up to 9. The leader sends 10 to 20, which takes two seconds. Five
 //! answers to earlier heartbeats cause five empty appends after entry 9. n3 acknowledges 20 first.
@@ -20,10 +18,6 @@ use raft::eraftpb::Message;
 use raft::{ProgressState, StateRole};
 
 use super::Raw;
-use crate::id::Index;
-
-/// Unsent entries are small if they fill at most this part of an append (law 3).
-const SMALL_PART: usize = 16;
 
 impl Raw {
     /// Handles an answer to a heartbeat. If sending is stopped, only an empty append follows (law 1).
@@ -31,9 +25,7 @@ impl Raw {
         let peer = message.from;
         // A follower that has refused entries which it had acknowledged needs entries, not an empty
         // append.
-        let is_stopped = |it: &&raft::Progress| {
-            it.is_paused() && it.next_idx > it.matched && !self.lacks_little(it)
-        };
+        let is_stopped = |it: &&raft::Progress| it.is_paused() && it.next_idx > it.matched;
         let Some(before) = self.0.raft.prs().get(peer).filter(is_stopped).cloned() else {
             return self.0.step(message);
         };
@@ -48,17 +40,6 @@ impl Raw {
             (progress.paused, progress.ins) = (before.paused, before.ins);
         }
         stepped
-    }
-
-    /// Whether a follower is due for a few small entries that it has not been sent yet (law 3).
-    fn lacks_little(&self, progress: &raft::Progress) -> bool {
-        let (log, next) = (self.0.store(), Index(progress.next_idx));
-        let older = log.fragments(next).map(|it| it.entry.data.len());
-        let mut sizes = older.chain(self.new_entries().iter().map(|entry| entry.data.len()));
-        let room = self.0.raft.max_msg_size as usize / SMALL_PART;
-        progress.state == ProgressState::Replicate
-            && log.entry_at(next).is_some()
-            && sizes.try_fold(room, usize::checked_sub).is_some()
     }
 
     /// Handles an answer to an append. Ends a probe whose first append is lost (law 2).
