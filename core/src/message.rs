@@ -106,7 +106,7 @@ pub enum Extension {
     /// In a heartbeat: the receiver has acknowledged this committed entry, and then lost it.
     LostEntry(Position),
     /// In a proposal: only the leader of this term may accept it. An etcd sends no term.
-    ProposalTerm(Term),
+    SenderTerm(Term),
 }
 
 impl RaftMessage {
@@ -143,8 +143,8 @@ impl RaftMessage {
         if let Extension::LostEntry(at) = self.extension.as_deref()? { Some(*at) } else { None }
     }
 
-    pub fn proposal_term(&self) -> Option<Term> {
-        if let Extension::ProposalTerm(it) = self.extension.as_deref()? { Some(*it) } else { None }
+    pub fn sender_term(&self) -> Option<Term> {
+        if let Extension::SenderTerm(it) = self.extension.as_deref()? { Some(*it) } else { None }
     }
 
     /// Appends the entries of `next` to this message, and returns `None`. Both must be appends from

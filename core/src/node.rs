@@ -603,7 +603,7 @@ impl Node {
             && entry.kind == EntryKind::ConfChange
         {
             if received.from == from && self.raft.role() == Role::Leader {
-                let (term, limits) = (received.proposal_term(), &self.config.limits);
+                let (term, limits) = (received.sender_term(), &self.config.limits);
                 self.members.forwarded_change(now, entry, term, limits);
             }
             return;

@@ -237,5 +237,5 @@ impl Proposer {
 
 /// Whether a leader of `term` may take a forwarded proposal (law 3). An etcd names no term.
 pub(super) fn is_of_term(proposal: &RaftMessage, term: Term) -> bool {
-    proposal.proposal_term().is_none_or(|named| named == term)
+    proposal.sender_term().is_none_or(|named| named == term)
 }

@@ -57,7 +57,7 @@ pub(crate) fn from_raft(message: eraftpb::Message) -> RaftMessage {
     };
     if ours.kind == RaftKind::Propose && ours.commit_term != Term(0) {
         let term = std::mem::take(&mut ours.commit_term);
-        ours.extend(Extension::ProposalTerm(term));
+        ours.extend(Extension::SenderTerm(term));
     }
     ours
 }
@@ -71,7 +71,7 @@ pub(crate) fn to_raft(message: RaftMessage) -> eraftpb::Message {
     to.term = message.term.0;
     to.index = message.log.index.0;
     to.log_term = message.log.term.0;
-    to.commit_term = message.proposal_term().unwrap_or(message.commit_term).0;
+    to.commit_term = message.sender_term().unwrap_or(message.commit_term).0;
     to.entries = message.entries.into_iter().map(entry_to_raft).collect::<Vec<_>>().into();
     to.commit = message.commit.0;
     to.reject = message.reject;

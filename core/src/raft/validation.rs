@@ -67,7 +67,7 @@ fn numbers(message: &RaftMessage) -> impl Iterator<Item = u64> {
     let own = [term.0, log.index.0, log.term.0, commit.0, commit_term.0, reject_hint.0];
     let added = match message.extension.as_deref() {
         Some(Extension::LostEntry(at)) => [at.index.0, at.term.0],
-        Some(Extension::ProposalTerm(term)) => [term.0, 0],
+        Some(Extension::SenderTerm(term)) => [term.0, 0],
         None => [0, 0],
     };
     own.into_iter()

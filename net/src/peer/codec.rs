@@ -133,7 +133,7 @@ fn put_raft(raft: &RaftMessage, out: &mut BytesMut) {
     out.put_u64_le(raft.term.0);
     put_position(raft.lost_entry().unwrap_or(raft.log), out);
     out.put_u64_le(raft.commit.0);
-    out.put_u64_le(raft.proposal_term().unwrap_or(raft.commit_term).0);
+    out.put_u64_le(raft.sender_term().unwrap_or(raft.commit_term).0);
     out.put_u64_le(raft.reject_hint.0);
     out.put_u64_le(raft.request_snapshot.0);
     out.put_i64_le(raft.priority);
@@ -190,7 +190,7 @@ fn take_extension(raft: &mut RaftMessage) -> Option<Extension> {
             Some(Extension::LostEntry(std::mem::take(&mut raft.log)))
         }
         RaftKind::Propose if raft.commit_term != Term(0) => {
-            Some(Extension::ProposalTerm(std::mem::take(&mut raft.commit_term)))
+            Some(Extension::SenderTerm(std::mem::take(&mut raft.commit_term)))
         }
         _ => None,
     }

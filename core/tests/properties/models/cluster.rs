@@ -107,7 +107,7 @@ pub(super) struct Delayed(RaftMessage);
 
 impl Hash for Delayed {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        (self.0.from, self.0.to, self.0.proposal_term()).hash(hasher);
+        (self.0.from, self.0.to, self.0.sender_term()).hash(hasher);
         self.0.entries.iter().for_each(|entry| entry.data.hash(hasher));
     }
 }
@@ -329,7 +329,7 @@ impl Cluster {
         let Delayed(message) = self.delayed.remove(place);
         let receiver = self.running().find(|(_, process)| process.disk.id == message.to);
         let (machine, process) = receiver.expect("members keep their ids in this model");
-        if process.leads() && Some(process.status.term) > message.proposal_term() {
+        if process.leads() && Some(process.status.term) > message.sender_term() {
             self.ledger.sights.insert(Sight::LateProposal);
         }
         let event = Event::Receive(message.from, Parcel::Message(Message::Raft(message)));

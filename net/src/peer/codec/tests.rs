@@ -308,8 +308,7 @@ fn append(log: Position, at: Position) -> Message {
 
 #[test]
 fn extensions_travel_in_unused_fields() {
-    let (lost, term) =
-        (Extension::LostEntry(Position::new(9, 4)), Extension::ProposalTerm(Term(5)));
+    let (lost, term) = (Extension::LostEntry(Position::new(9, 4)), Extension::SenderTerm(Term(5)));
     // From, to, term, the log's term and index, the commit index and its term.
     for (kind, extension, numbers) in [
         (7, Some(lost), [1, 2, 5, 4, 9, 0, 0]),
