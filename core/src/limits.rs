@@ -129,6 +129,8 @@ pub struct Limits {
     pub learners_max: u64,
     /// Whether a member that has lost its data returns by itself (`--auto-replace`).
     pub auto_replace: bool,
+    /// Whether a leader hands over to a voter that is much nearer to a majority (`--leader-near-majority`).
+    pub leader_near_majority: bool,
     /// The difference between the id of an auto-replaced member and that of its successor. All members
     /// must use the same value. Only the simulator changes it, because it numbers its members.
     pub successor_id_step: u64,
@@ -184,6 +186,7 @@ impl Default for Limits {
             strict_reconfig_check: true,
             learners_max: 1,
             auto_replace: false,
+            leader_near_majority: true,
             successor_id_step: 0x9e37_79b9_7f4a_7c15,
         }
     }

@@ -11,10 +11,12 @@ use crate::fencing::lineage::{Proof, Summary};
 use crate::id::{Incarnation, Index, LeaseId, MemberId, Position, Revision, Term};
 use crate::mvcc::hash::KvHash;
 
+mod distance;
 mod health;
 pub mod repair;
 mod space;
 
+pub use distance::DistanceNote;
 pub use health::{HealthNote, HealthReport};
 use repair::Repair;
 pub use space::SpaceNote;
@@ -43,6 +45,8 @@ pub enum RaftKind {
     RequestPreVote = 12,
     RequestPreVoteResponse = 13,
     TransferLeader = 14,
+    /// A leader announces the end of its durable log (`raft/announcements.rs`).
+    Durable = 15,
 }
 
 impl RaftKind {
@@ -63,9 +67,15 @@ impl RaftKind {
             RequestPreVote,
             RequestPreVoteResponse,
             TransferLeader,
+            Durable,
         ]
         .into_iter()
         .find(|kind| *kind as u8 == number)
+    }
+
+    /// Whether a follower sends this kind for its clients. Raft gives such messages no term.
+    pub fn is_forwarded(self) -> bool {
+        matches!(self, RaftKind::Propose | RaftKind::ReadIndex)
     }
 }
 
@@ -103,9 +113,11 @@ pub struct RaftMessage {
 /// Extra data that Holdfast adds to certain kinds of Raft messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Extension {
-    /// In a heartbeat: the receiver has acknowledged this committed entry, and then lost it.
+    /// In a heartbeat: the receiver has acknowledged this committed entry, and then lost it. With
+    /// `reject`, the entry was only announced to the receiver.
     LostEntry(Position),
-    /// In a proposal: only the leader of this term may accept it. An etcd sends no term.
+    /// Only the leader of this term may accept a proposal, or take a request for a read index as a
+    /// confirmation. An etcd sends no term.
     SenderTerm(Term),
 }
 
@@ -223,6 +235,8 @@ pub enum Message {
     Summary(Summary),
     /// A member tells its peers that it cannot follow the log.
     Health(HealthNote),
+    /// Members measure their round trips.
+    Distance(DistanceNote),
 }
 
 /// Asks for a hash. The asker is a leader that compares its members, or a member that starts.
@@ -275,6 +289,8 @@ pub struct LeaseAsk {
     pub number: u64,
     pub id: LeaseId,
     pub renew: bool,
+    /// The sender's term, which confirms a leader of that term (`raft/confirmations.rs`), or 0.
+    pub term: Term,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

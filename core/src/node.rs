@@ -31,7 +31,8 @@
 //! | [`Repairs`] | what a member with a damaged disk asks of its peers |
 //! | [`Takeover`] | what a member does differently in a cluster with etcd members |
 //! | [`Auditor`] | when the CORRUPT alarm is raised and cleared |
-//! | [`Leadership`] | when a leader whose process has ended is replaced, and when a leader with a slow disk hands over |
+//! | [`Leadership`] | when a leader whose process has ended is replaced, and when a slow or far leader hands over |
+//! | [`Distances`] | how far the peers are, and whether announcements pay |
 //!
 //! Laws:
 //!  1. A `Publish` precedes every `Reply` of its turn.
@@ -96,6 +97,7 @@ use checkpoints::Checkpoints;
 pub use checkpoints::KeptLog;
 use checkpoints::unsaved::Unsaved;
 use leadership::Leadership;
+use leadership::distances::Distances;
 pub use leases::lessor;
 use leases::{Leases, WaitingQuestion};
 use members::Members;
@@ -195,6 +197,7 @@ pub struct Node {
     /// Tells which log entries are too old to stay in memory.
     log_ageing: Ageing<Index>,
     leadership: Leadership,
+    distances: Distances,
     space: Space,
     health: Health,
     auditor: Auditor,
@@ -250,6 +253,7 @@ impl Node {
             unsaved: Unsaved::new(&config.limits),
             log_ageing: Ageing::new(config.limits.ageing_period / 4),
             leadership: Leadership::new(now),
+            distances: Distances::default(),
             space: Space::new(&config),
             health: Health::default(),
             auditor: Auditor::default(),
@@ -304,10 +308,7 @@ impl Node {
             // notices come from a cluster that an operator has abandoned with `--force-new-cluster`.
             Input::Removed if self.members.is_alone() => {}
             Input::Removed => self.members.leave(&node),
-            Input::Disconnected { peer } => {
-                self.members.disconnect(peer, self.raft.term());
-                self.raft.unreachable(peer);
-            }
+            Input::Disconnected { peer } => self.disconnected(peer),
             Input::Synced { seq } => {
                 self.appends.synced(now, seq);
                 let released = self.raft.synced(seq);
@@ -449,7 +450,7 @@ impl Node {
             // not change.
             requests: _, reads: _, replacements: _,
             leadership: _, auditor: _, replayed: _, tried_ahead: _, next_tick: _, last_turn: _,
-            log_ageing: _,
+            log_ageing: _, distances: _,
         } = self;
         applier.state_replaced(mark);
         leases.state_replaced();
@@ -518,10 +519,18 @@ impl Node {
         }
         let summary = self.fencing.begin_comparison(now, peer, hello.incarnation, &self.raft);
         summary.into_iter().for_each(|summary| out.send(peer, summary));
+        self.distances.forget(peer);
+        self.ask_distance(now, peer, out);
         // An etcd member does not report the end of its log.
         if !self.is_etcd(peer) && self.raft.connected(peer, hello) {
             out.facts.push(Fact::MatchedLowered { peer, last: hello.last });
         }
+    }
+
+    fn disconnected(&mut self, peer: MemberId) {
+        self.members.disconnect(peer, self.raft.term());
+        self.raft.unreachable(peer);
+        self.distances.forget(peer);
     }
 
     fn receive(&mut self, now: Instant, from: MemberId, message: Message, out: &mut Output) {
@@ -559,10 +568,14 @@ impl Node {
             Message::Raft(received) => self.receive_raft(now, from, received),
             Message::LeaseAsk(ask) => {
                 let node = NodeContext::new(now, &self.config, &self.raft);
-                if let Some(answer) =
-                    self.leases.take_peer_question(&node, from, ask, &mut self.reads)
-                {
-                    out.send(from, Message::LeaseAnswer(answer));
+                let confirmed = self.raft.confirmed_index(from, ask.term);
+                match (
+                    WaitingQuestion::of_peer(&node, from, ask).map(IndexWaiter::Lease),
+                    confirmed,
+                ) {
+                    (Ok(waiter), Some(index)) => self.reads.join_at(index, waiter),
+                    (Ok(waiter), None) => self.reads.join(waiter),
+                    (Err(refusal), _) => out.send(from, Message::LeaseAnswer(refusal)),
                 }
             }
             Message::LeaseAnswer(answer) => self.leases.take_peer_answer(answer),
@@ -579,6 +592,7 @@ impl Node {
             Message::Repair(message) => self.repair_handler().receive(from, message, out),
             Message::Space(note) => self.full_disk_handler().receive(now, from, note, out),
             Message::Health(note) => self.receive_health_note(now, from, note, out),
+            Message::Distance(note) => self.receive_distance_note(now, from, note, out),
             Message::Summary(_) => {}
             Message::Transfer(_) => {} // the driver passes these to the storage engine
         }

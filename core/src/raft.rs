@@ -28,6 +28,9 @@
 //! The followers' timeouts (rule 1) follow the order of the members' ids. The longest is less than
 //! twice the shortest, so in large clusters the longest timeouts can be equal.
 //!
+//! Two additions to Raft save a follower one round trip: `raft/confirmations.rs` for reads, and
+//! `raft/announcements.rs` for writes.
+//!
 //! Only `raft/raw.rs` can reach the inner fields of the crate.
 //! `raft/reads.rs` has the rules for read indexes, and `raft/older_copy.rs` those for a member that
 //! has lost entries. `fencing/proofs.rs` compares logs by their content. `raft/fitness.rs` decides which
@@ -50,6 +53,8 @@ use crate::support::rng::Rng;
 use crate::time::Instant;
 use duties::{Condition, Conditions, Duty};
 
+mod announcements;
+mod confirmations;
 pub mod duties;
 mod fingerprints;
 mod fitness;
@@ -64,8 +69,10 @@ mod repair;
 mod slow_disks;
 mod validation;
 
+use announcements::Announcements;
 use fitness::Fitness;
 use log::Log;
+pub(crate) use older_copy::Loss;
 use older_copy::OlderCopies;
 use raw::Raw;
 use read_requests::ReadRequests;
@@ -131,6 +138,7 @@ pub struct Raft {
     change_to_pair: membership::ChangeToPair,
     stand_aside: membership::StandAside,
     read_requests: ReadRequests,
+    announcements: Announcements,
 }
 
 /// A snapshot that is being installed, and the messages that may leave only after that.
@@ -194,6 +202,7 @@ impl Raft {
             change_to_pair: membership::ChangeToPair::default(),
             stand_aside: membership::StandAside::default(),
             read_requests: ReadRequests::default(),
+            announcements: Announcements::default(),
         };
         raft.draw_timeout();
         Ok(raft)
@@ -251,6 +260,14 @@ impl Raft {
         if !self.may(Duty::TakePart) || received.kind == RaftKind::Snapshot {
             return; // `staged` handles a snapshot once its files have arrived
         }
+        match received.kind {
+            RaftKind::ReadIndex => self.receive_read(received),
+            RaftKind::Durable => self.receive_announcement(&received),
+            _ => self.step(received),
+        }
+    }
+
+    fn step(&mut self, received: RaftMessage) {
         let is_answer =
             matches!(received.kind, RaftKind::AppendResponse | RaftKind::HeartbeatResponse);
         let peer = received.from;
@@ -323,11 +340,6 @@ impl Raft {
         !self.awaits_change() && self.call(|raw| raw.step(propose).is_ok())
     }
 
-    /// Asks for a read index. The context identifies the request, and must never repeat.
-    pub fn read_index(&mut self, context: Vec<u8>) {
-        self.call(|raw| raw.read_index(context));
-    }
-
     /// Every batch up to `seq` is durable. Returns the messages that waited for it.
     pub fn synced(&mut self, seq: WalSeq) -> Vec<RaftMessage> {
         self.synced = seq;
@@ -342,6 +354,7 @@ impl Raft {
         if let Some(number) = number {
             self.call(|raw| raw.on_persist_ready(number));
             self.forget_durable_tail();
+            self.commit_announced();
         }
         released
     }

@@ -11,7 +11,7 @@
 //! ```text
 //! cluster N [checkpoint=N] [catchup=N] [cache=BYTES] [timeout=MS] [strict=0] [tell=1]
 //!         [quota=BYTES] [sticky=1] [slice=KEYS] [note=SECONDS] [spacing=MS] [large=COMMANDS]
-//!         [unsaved=BYTES] [etcds=N] [entry=BYTES] [window=APPENDS]
+//!         [unsaved=BYTES] [etcds=N] [entry=BYTES] [window=APPENDS] [near=0]
 //!                            a new cluster; the first command of a script
 //!                            with `etcds` it is mixed, and its last N members greet as etcds
 //! caught-up n1               n1 hears that the etcds have applied its revocations
@@ -30,6 +30,8 @@
 //! cramp n1                   a snapshot fits on the disk of n1 only in place of its state
 //! fence n1 on|off            whether the folder of n1 is gone
 //! deaf n1                    n1 gets no messages about disks or health
+//! far n1 40ms                the members measure this round trip between n1 and each peer
+//! mute [n1 ..]               the messages of these members are lost, and no others
 //! read n1                    a read index
 //! grant n1 ID TTL   revoke n1 ID   keepalive n1 ID   ttl n1 ID        leases
 //! transfer n1                n1 is asked to hand over its leadership

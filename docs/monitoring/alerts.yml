@@ -24,7 +24,7 @@ groups:
             events, or reads them too slowly.
 
       - alert: HoldfastLeaderLost
-        expr: sum without (instance, pod) (increase(holdfast_elections_won_total{reason!~"start|handed_over"}[1h])) >= 3
+        expr: sum without (instance, pod) (increase(holdfast_elections_won_total{reason!~"start|handed_over|nearer_to_majority"}[1h])) >= 3
         labels:
           severity: warning
         annotations:

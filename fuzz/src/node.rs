@@ -180,7 +180,7 @@ impl Rig {
 
     /// Sends a Raft message from a peer.
     fn say(&mut self, choices: &mut Choices<'_>) {
-        let kind = RaftKind::from_wire(choices.byte() % 14 + 1).expect("they are numbered from 1");
+        let kind = RaftKind::from_wire(choices.byte() % 15 + 1).expect("they are numbered from 1");
         let (from, term) = (peer(choices), Term(choices.near(self.node.status().term.0)));
         let from_named = if choices.byte() % 16 == 15 { peer(choices) } else { from };
         let mut message = RaftMessage::new(kind, from_named, SELF, term);

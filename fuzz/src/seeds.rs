@@ -450,7 +450,10 @@ fn frames() -> Vec<(&'static str, Vec<u8>)> {
     let files = vec![("data/manifest".to_owned(), 4096), ("data/pages".to_owned(), 1 << 20)];
     let messages = [
         ("append", Message::Raft(append)),
-        ("lease_ask", Message::LeaseAsk(LeaseAsk { number: 1, id: LeaseId(7), renew: true })),
+        (
+            "lease_ask",
+            Message::LeaseAsk(LeaseAsk { number: 1, id: LeaseId(7), renew: true, term: Term(0) }),
+        ),
         (
             "lease_answer",
             Message::LeaseAnswer(LeaseAnswer {

@@ -42,7 +42,7 @@ pub use member_list::{MemberList, MemberListRequest};
 
 /// The oldest and the newest protocol that this build supports. Each release raises the oldest
 /// to the newest of the release before it. `net/PEER.md` lists what each one adds.
-pub(crate) const PROTOCOLS: (u16, u16) = (11, 12);
+pub(crate) const PROTOCOLS: (u16, u16) = (11, 13);
 
 /// The default limit for the size of a frame.
 pub(crate) const FRAME_BYTES_MAX: usize = 64 << 20;

@@ -76,6 +76,8 @@ pub enum RngPurpose {
     Archive,
     /// The faults of bad disks.
     BadDisks,
+    /// The distance between members.
+    Distance,
 }
 
 impl RngPurpose {
@@ -285,6 +287,7 @@ impl SeedConfig {
         config.draw_unsaved(&mut memory);
         config.draw_scrubbing();
         config.draw_volume();
+        config.draw_distance();
         config
     }
 
@@ -305,6 +308,15 @@ impl SeedConfig {
         self.limits.catchup_bytes = *pick(&mut rng, &[None, large, large, small]);
         self.limits.snapshot_garbage_bytes = *pick(&mut rng, &[Some(4 << 20), Some(1)]);
         self.limits.snapshot_log_bytes = self.limits.catchup_bytes.unwrap_or(1 << 20);
+    }
+
+    /// In a quarter of the seeds, the round trips between members are longer than most flushes. Leaders
+    /// then announce their entries.
+    fn draw_distance(&mut self) {
+        let mut rng = RngPurpose::Distance.rng(self.seed);
+        if rng.chance(25) {
+            self.peers.delay = Duration::from_millis(rng.between(5, 20));
+        }
     }
 
     /// The size of the pool for unsent messages. `None` in the half of the seeds whose connections

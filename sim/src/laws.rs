@@ -23,6 +23,8 @@
 //! | R11 | overlapping majorities | A majority of the current voters commits each entry. Voters change one at a time. | `laws/raft/r11_majorities_meet.rs` |
 //! | R12 | lost data | A member that has lost its data is ignored by the others, never leads, and stops. | `laws/raft/r12_lost_data.rs` |
 //! | R13 | forced start | A member removes all other members only if the operator has ordered that. | `cluster.rs` |
+//! | R14 | announcements | A leader of three voters announces only durable entries of its term, to voters, and none beyond an unapplied change. | `laws/raft/r14_announcements.rs` |
+//! | R15 | far answers | An answer of a far member agrees with all earlier answers, and lasts, whichever message or flush is late. | `world/scenario/distance/traps.rs` |
 //! | R20 | old copy | An old copy of the only voter stops for good at its first contact, and nobody gets its writes. | `world/two_histories.rs` |
 //! | R21 | restore | Members from before a restore stop. The restored majority goes on, and gets none of their data. | `world/two_histories.rs` |
 //! | R22 | forced cluster | A forced cluster and the old one never listen to each other, and neither stops the other. | `world/two_histories.rs` |
@@ -95,6 +97,7 @@
 //! | E2 | idle edges | An idle edge keeps no file that its member has given up. | `laws/edge/e2_idle_edges.rs` |
 //! | F1 | fairness | A write waits for a bounded part of a flood in other flows, and the flood is not refused. | `world/flood.rs` |
 //! | N1 | slow link | The bytes sent to a member stay within twice what it lacks. A slow link causes no election. | `world/slow_link.rs` |
+//! | N4 | one round trip | With three far voters, each call takes one round trip at every member, and a far leader hands over. | `world/scenario/distance.rs` |
 //! | O7 | full disk | Members with room take puts while only a minority of the voters, or a learner, has a full disk. | `world/damage/full_disk.rs` |
 //! | C1 | calls fail over | The calls of a Go client with all endpoints succeed beside a member that is full, fenced or stalled, or lacks its state. | `world/troubled/clients.rs` |
 //! | C2 | watches fail over | The watches of that client get their events beside such a member. | `world/troubled/clients.rs` |
@@ -164,7 +167,7 @@ use lease::{
 use raft::{
     r1_one_leader, r2_committed_stays, r3_term_and_vote, r5_equal_states, r6_recovery,
     r7_acknowledged_survives, r8_nothing_unasked, r9_applied_once, r10_who_votes,
-    r11_majorities_meet, r12_lost_data,
+    r11_majorities_meet, r12_lost_data, r14_announcements,
 };
 use storage::{a2_divergence, a3_space, d1_durable_first, d3_votes_as_before, u1_unsaved_bounded};
 use watch::{
@@ -581,6 +584,7 @@ impl Checkers {
             any(r10_who_votes::WhoVotes::default()),
             any(r11_majorities_meet::MajoritiesMeet::default()),
             any(r12_lost_data::LostData::default()),
+            any(r14_announcements::Announcements::default()),
             any(r1_one_leader::OneLeader::default()),
             any(r3_term_and_vote::TermAndVote::default()),
             any(d3_votes_as_before::VotesAsBefore::default()),

@@ -6,19 +6,23 @@
 //!
 //! Leaves out what the clients send ([`crate::clients`]).
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use holdfast_core::api::query::Answered;
 use holdfast_core::time::Instant;
+use holdfast_net::call::StreamId;
 
 use crate::clients::history::OpId;
 use crate::clients::workload::Client;
 use crate::clients::workload::watch::WatchClient;
 use crate::cluster::Cluster;
 use crate::cluster::endpoint::Endpoint;
-use crate::cluster::slot::{OWN_CALL, Slot};
+use crate::cluster::slot::{OWN_CALL, Slot, is_own_call};
 use crate::config::{RngPurpose, SeedConfig, WorkMix};
 use crate::context::Context;
 use crate::context::event::Event;
+use crate::hardware::clock::Moment;
 use connections::Connections;
 use links::ClientLinks;
 use operator::Operator;
@@ -43,6 +47,8 @@ pub(crate) struct Traffic {
     connections: Connections,
     /// The number of answered requests that went through the log.
     writes_answered: u64,
+    /// The answers to the numbered calls of a script, each with its time.
+    pub script_answers: BTreeMap<StreamId, (Moment, Answered)>,
 }
 
 /// Handles the events of clients. It borrows the parts of a run that these events change.
@@ -63,6 +69,7 @@ impl Traffic {
             links: ClientLinks::new(config),
             connections: Connections::new(config),
             writes_answered: 0,
+            script_answers: BTreeMap::new(),
         }
     }
 
@@ -129,10 +136,12 @@ impl Traffic {
                 let mut answers = Vec::new();
                 direct.edge.take_answers(now, &mut answers);
                 for (call, answered) in answers {
-                    if call != OWN_CALL {
+                    if !is_own_call(call) {
                         let op = OpId(call.0 as usize);
                         show_compaction(op, &answered, direct.edge.snapshot(), cx);
                         self.send_answer(slot, op, answered, cx);
+                    } else if call != OWN_CALL {
+                        self.script_answers.insert(call, (cx.now(), answered));
                     }
                 }
                 self.serve_watches(slot.number, direct, now, cx);

@@ -71,9 +71,10 @@ fn everything_races(totals: &Totals) {
     }
 }
 
-/// Checks that the rare failure cases of starts and take-overs have occurred.
+/// Checks that the rare failure cases of starts and take-overs have occurred, and many announcements.
 fn rare_cases(totals: &Totals) {
     let wanted = [
+        ("R14", 20_000),
         ("D7:interrupted", 100),
         ("D7:put-back", 30),
         ("D7:given-up", 10),

@@ -1,6 +1,7 @@
 //! Events inside a node, for logs, metrics, golden scripts and checkers.
 
 use std::fmt;
+use std::time::Duration;
 
 use super::Replacement;
 use crate::api::membership::MemberChange;
@@ -104,6 +105,16 @@ pub enum Fact {
         to: MemberId,
         term: Term,
     },
+    /// This leader hands over to a voter whose round trip to a majority is `near`. Its own is `far`.
+    HandsOverForDistance {
+        to: MemberId,
+        near: Duration,
+        far: Duration,
+    },
+    /// The leader of `term` hands over to this member, because it is nearer to a majority.
+    ChosenAsNearer {
+        term: Term,
+    },
     MembersChanged {
         at: Position,
         change: MemberChange,
@@ -126,6 +137,10 @@ pub enum Fact {
     /// The leader says that this member lacks entries which it had acknowledged.
     EntriesLost {
         /// The last committed one of these entries.
+        upto: Position,
+    },
+    /// This member has restarted without announced entries, and their leader is gone.
+    AwaitsAnnounced {
         upto: Position,
     },
     Damaged {
@@ -187,6 +202,15 @@ pub enum Fact {
 
 const LOST_ENTRIES: &str = "has lost entries that it had acknowledged: its log ends at";
 
+const OLDER_COPY: &str = "that it had acknowledged: its disk is an older copy of itself, or loses \
+                          writes. Until it has them again it is no candidate, and votes only for members \
+                          that have them. If that disk cannot be trusted, replace the member";
+
+const AWAITS_ANNOUNCED: &str = "this member may have committed entries before its restart that it \
+                                lacks now. It votes only for members whose log reaches";
+
+const NEARER: &str = "the leader hands over to this member, which is nearer to a majority";
+
 const SPARED: &str = "this member's disk is full, and the others go on without it. Enlarge its volume, \
                       remove other files such as `member/lost`, or delete keys and compact";
 
@@ -225,17 +249,22 @@ impl fmt::Display for Fact {
             Fact::LeadershipOffered { to, term } => {
                 write!(f, "slow disk: offered leadership of {term} to {to}")
             }
+            Fact::HandsOverForDistance { to, near, far } => write!(
+                f,
+                "this leader needs {far:.1?} to reach a majority, and {to} needs {near:.1?}, so it hands over"
+            ),
+            Fact::ChosenAsNearer { .. } => f.write_str(NEARER),
             Fact::MembersChanged { at, change } => write!(f, "members changed at {at}: {change}"),
             Fact::ChangeRefused { change, reason } => write!(f, "refused to {change}: {reason}"),
             Fact::Replacement(event) => write!(f, "replacement: {event:?}"),
             Fact::Removed => write!(f, "removed from the cluster"),
             Fact::MatchedLowered { peer, last } => write!(f, "{peer} {LOST_ENTRIES} {last}"),
-            Fact::EntriesLost { upto } => write!(
-                f,
-                "this member lacks entries up to {upto} that it had acknowledged: its disk is an older \
-                 copy of itself, or loses writes. Until it has them again it is no candidate, and votes \
-                 only for members that have them. If that disk cannot be trusted, replace the member"
-            ),
+            Fact::EntriesLost { upto } => {
+                write!(f, "this member lacks entries up to {upto} {OLDER_COPY}")
+            }
+            Fact::AwaitsAnnounced { upto } => {
+                write!(f, "{AWAITS_ANNOUNCED} {upto}. Start the last leader")
+            }
             Fact::Damaged { place, cause } => write!(f, "damage in {place}: {cause}"),
             Fact::Repaired { place, how } => write!(f, "repaired {place}: {how}"),
             Fact::Unrepaired { what } => f.write_str(what),

@@ -12,6 +12,7 @@
 //!
 //! A leader offers the leadership if the others commit its entries much sooner than its own disk
 //! flushes them. If a majority needs a slow disk anyway, an election would only add more flushes.
+//! A leader that is far from the majority hands over, too (`leadership/nearest.rs`).
 //!
 //! Laws:
 //!  1. The voters ask for votes one after the other, in the order of their ids, so that the votes
@@ -23,6 +24,9 @@
 //! that n2 has long made durable. n1 offers the leadership to n2. Later the process of n2 is
 //! killed. n1 asks for votes at once, n3 would ask 60 ms later. n3 votes for n1.
 
+pub(super) mod distances;
+mod nearest;
+
 use std::time::Duration;
 
 use super::NodeContext;
@@ -30,11 +34,13 @@ use super::proposer::Proposer;
 use super::ready::appends::Lag;
 use crate::api::status::Role;
 use crate::id::{MemberId, Term};
+use crate::message::{DistanceNote, Message};
 use crate::node::fact::Fact;
 use crate::node::output::Output;
 use crate::raft::Raft;
 use crate::raft::duties::Condition;
 use crate::time::Instant;
+use nearest::Nearest;
 
 /// The role and the leader that a node has last seen.
 #[derive(Debug, Default)]
@@ -52,6 +58,7 @@ pub(super) struct Leadership {
     /// The voter to which a client wants to move the leadership, and the deadline for that voter to
     /// become healthy.
     wanted_heir: Option<(MemberId, Instant)>,
+    nearest: Nearest,
 }
 
 /// This member's attempts to replace a leader whose process has ended.
@@ -147,7 +154,10 @@ impl Leadership {
     }
 
     pub(crate) fn want_heir(&mut self, node: &NodeContext<'_>, heir: MemberId) {
-        self.wanted_heir = Some((heir, node.now + node.limits.election_timeout));
+        match heir == node.member {
+            true => self.nearest.stay(node.now),
+            false => self.wanted_heir = Some((heir, node.now + node.limits.election_timeout)),
+        }
     }
 
     /// Hands over to the requested voter as soon as it can acknowledge writes. An earlier handover
@@ -164,6 +174,7 @@ impl Leadership {
             return;
         }
         if raft.works(heir) {
+            out.send(heir, Message::Distance(DistanceNote::Stay));
             proposer.propose_gathered(raft);
             raft.move_leader(heir);
         } else if now < until {

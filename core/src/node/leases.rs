@@ -3,7 +3,8 @@
 //! Any member accepts such a request, here called a *question*. A follower forwards it to the
 //! leader, and repeats it until it is answered or its deadline has passed. Asking twice renews
 //! twice, which is harmless. The leader first confirms by a read index that it still leads: a
-//! deposed leader must not promise time that its successor does not know of.
+//! deposed leader must not promise time that its successor does not know of. A follower's question can be
+//! that confirmation itself (`raft/confirmations.rs`).
 
 pub mod lessor;
 
@@ -18,7 +19,7 @@ use super::{IndexWaiter, NodeConfig, NodeContext};
 use crate::api::request::{LeaseNote, Op};
 use crate::api::response::Body;
 use crate::api::status::Role;
-use crate::id::{Index, LeaseId, MemberId, RequestId};
+use crate::id::{Index, LeaseId, MemberId, RequestId, Term};
 use crate::limits::Limits;
 use crate::machine::LeaseChange;
 use crate::message::{LeaseAnswer, LeaseAsk, LeaseOutcome, Message};
@@ -51,6 +52,23 @@ pub(super) struct WaitingQuestion {
 }
 
 impl WaitingQuestion {
+    /// The question that a follower has forwarded.
+    ///
+    /// # Errors
+    /// The refusal to send back, if this member does not lead.
+    pub(crate) fn of_peer(
+        node: &NodeContext<'_>,
+        from: MemberId,
+        ask: LeaseAsk,
+    ) -> Result<WaitingQuestion, LeaseAnswer> {
+        if node.role != Role::Leader {
+            return Err(LeaseAnswer { number: ask.number, outcome: LeaseOutcome::NotLeader });
+        }
+        let asker = Asker::Peer { member: from, number: ask.number };
+        let question = LeaseQuestion { lease: ask.id, renew: ask.renew };
+        Ok(WaitingQuestion { asker, question, deadline: node.now + node.limits.request_timeout })
+    }
+
     /// The lease to renew; `None` if only its remaining time is wanted.
     pub(crate) fn renewed_lease(&self) -> Option<LeaseId> {
         self.question.renew.then_some(self.question.lease)
@@ -197,24 +215,6 @@ impl Leases {
         self.has_new_questions = true;
     }
 
-    /// Takes a request that a follower has forwarded. Returns a refusal if this member does not lead.
-    pub(crate) fn take_peer_question(
-        &mut self,
-        node: &NodeContext<'_>,
-        from: MemberId,
-        ask: LeaseAsk,
-        reads: &mut Reads<IndexWaiter>,
-    ) -> Option<LeaseAnswer> {
-        if node.role != Role::Leader {
-            return Some(LeaseAnswer { number: ask.number, outcome: LeaseOutcome::NotLeader });
-        }
-        let asker = Asker::Peer { member: from, number: ask.number };
-        let question = LeaseQuestion { lease: ask.id, renew: ask.renew };
-        let deadline = node.now + node.limits.request_timeout;
-        reads.join(IndexWaiter::Lease(WaitingQuestion { asker, question, deadline }));
-        None
-    }
-
     pub(crate) fn take_peer_answer(&mut self, answer: LeaseAnswer) {
         let Some(forwarded) = self.forwarded.remove(&answer.number) else { return };
         let ForwardedQuestion { request, question, .. } = forwarded;
@@ -229,10 +229,11 @@ impl Leases {
     }
 
     /// Sends new questions to the leader, and repeats those that have waited for an answer too
-    /// long. If this member has become the leader, it answers them itself.
+    /// long. If this member has become the leader, it answers them itself. The questions name `term`.
     pub(crate) fn send_questions(
         &mut self,
         node: &NodeContext<'_>,
+        term: Term,
         reads: &mut Reads<IndexWaiter>,
         out: &mut Output,
     ) {
@@ -248,7 +249,7 @@ impl Leases {
             if forwarded.sent.is_none_or(|at| node.now.since(at) >= retry_after) {
                 forwarded.sent = Some(node.now);
                 let LeaseQuestion { lease: id, renew } = forwarded.question;
-                let message = Message::LeaseAsk(LeaseAsk { number: *number, id, renew });
+                let message = Message::LeaseAsk(LeaseAsk { number: *number, id, renew, term });
                 out.effects.push(Effect::Send { to: leader, message });
             }
         }

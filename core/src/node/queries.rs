@@ -54,7 +54,6 @@ impl Node {
             .with(Condition::OnlyVotes, self.members.only_votes())
             .with(Condition::Forces, self.members.is_forcing(self.appends.newest_synced()))
             .with(Condition::OwesRaise, self.proposer.owes_raise())
-            .with(Condition::Mixed, self.is_mixed())
     }
 
     pub fn may(&self, duty: Duty) -> bool {

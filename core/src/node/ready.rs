@@ -10,7 +10,7 @@ use crate::id::Index;
 use crate::message::{RaftKind, RaftMessage};
 use crate::node::fact::Fact;
 use crate::node::output::{Effect, Output};
-use crate::raft::message;
+use crate::raft::{Loss, message};
 use crate::time::Instant;
 
 impl Node {
@@ -21,9 +21,10 @@ impl Node {
         for state in ready.take_read_states() {
             self.reads.answered(&state.request_ctx, Index(state.index));
         }
-        if let Some(upto) = self.raft.take_lost() {
-            out.facts.push(Fact::EntriesLost { upto });
-        }
+        out.facts.extend(self.raft.take_lost().map(|Loss { upto, is_certain }| match is_certain {
+            true => Fact::EntriesLost { upto },
+            false => Fact::AwaitsAnnounced { upto },
+        }));
         let before = self.raft.commit();
         let mut at_once = self.outgoing(ready.take_messages(), out);
         let persisted = self.outgoing(ready.take_persisted_messages(), out);
@@ -71,6 +72,14 @@ impl Node {
         }
     }
 
+    /// Tells far followers which entries are durable on this leader's disk.
+    pub(super) fn announce(&mut self, out: &mut Output) {
+        let distances = &self.distances;
+        let mut announcements = self.raft.announce(|to| distances.gains_by_announcements(to));
+        announcements.retain_mut(|message| self.raft.prove(message));
+        self.send(announcements, out);
+    }
+
     /// Converts messages for the network. Appends to the same member are joined up to the size
     /// limit, because each message costs an answer. A snapshot does not travel as a message: its
     /// files are sent, and the receiver installs them when all have arrived.
@@ -85,7 +94,11 @@ impl Node {
             if message.kind == RaftKind::Heartbeat {
                 self.raft.add_lost_entry(&mut message);
             }
-            if !self.raft.prove(&mut message) {
+            // An older release would commit up to the read index. It asks again.
+            let is_misleading = message.kind == RaftKind::ReadIndexResponse
+                && message.log.index > self.raft.commit()
+                && !self.distances.has_answered(message.to);
+            if is_misleading || !self.raft.prove(&mut message) {
                 continue;
             }
             match message.snapshot {

@@ -30,6 +30,7 @@ use crate::limits::Limits;
 use crate::message::repair::Repair;
 use crate::message::{Extension, Message, RaftKind, RaftMessage};
 use crate::raft::Raft;
+use crate::raft::duties::Condition;
 use crate::takeover::Rules;
 use stall::Stall;
 use yielding::Yielding;
@@ -75,6 +76,7 @@ impl Takeover {
             limits.sticky_no_space = true;
             limits.auto_replace = false;
         }
+        raft.set(Condition::Mixed, self.is_mixed());
         self.guard_snapshots(raft);
     }
 

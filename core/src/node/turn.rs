@@ -25,9 +25,10 @@ use crate::api::status::Role;
 use crate::fencing::advice::Consequence;
 use crate::fencing::disputes::removed;
 use crate::fencing::findings::Review;
-use crate::id::Index;
+use crate::id::{Index, Term};
 use crate::limits::Limits;
 use crate::machine;
+use crate::message::{DistanceNote, Message};
 use crate::node::fact::Fact;
 use crate::node::output::{Effect, Output};
 use crate::raft::duties::{Condition, Duty};
@@ -125,7 +126,7 @@ impl Node {
             self.leases.lessor.demote();
         }
         if self.leases.has_new_questions() {
-            self.leases.send_questions(&node, &mut self.reads, out);
+            self.send_lease_questions(now, out);
         }
         self.finish_reads(now, out);
         self.decide_held_writes(store);
@@ -210,6 +211,7 @@ impl Node {
             return Ok(());
         }
         self.take_readies(now, out);
+        self.announce(out);
         let applies = self.plan(Some(out)).applies;
         self.last_turn.has_postponed = applies == Applies::Nothing;
         if applies == Applies::Nothing {
@@ -287,11 +289,13 @@ impl Node {
         let node = NodeContext::new(now, &self.config, &self.raft);
         let heir = self.leadership.offer(&node, lag, &mut self.proposer, &mut self.raft);
         out.facts.extend(heir.map(|to| Fact::LeadershipOffered { to, term: self.raft.term() }));
-        let node = NodeContext::new(now, &self.config, &self.raft);
-        self.leases.send_questions(&node, &mut self.reads, out);
+        heir.into_iter().for_each(|to| out.send(to, Message::Distance(DistanceNote::Stay)));
+        self.measure_distances(now, out);
+        self.send_lease_questions(now, out);
         if !self.may(Duty::ManageMembers) {
             return Ok(());
         }
+        let node = NodeContext::new(now, &self.config, &self.raft);
         self.replacements.propose_next_change(
             &node,
             &self.members,
@@ -300,6 +304,14 @@ impl Node {
             &mut self.raft,
         );
         self.members.publish_start(&node, store, &mut self.proposer, &mut self.raft)
+    }
+
+    fn send_lease_questions(&mut self, now: Instant, out: &mut Output) {
+        let node = NodeContext::new(now, &self.config, &self.raft);
+        // An older release cannot read a question that names a term.
+        let is_understood = node.leader.is_some_and(|leader| self.distances.has_answered(leader));
+        let term = if is_understood { self.raft.term_to_name() } else { Term(0) };
+        self.leases.send_questions(&node, term, &mut self.reads, out);
     }
 
     /// Frees the memory of old log entries, and requests a checkpoint if unsaved values are old.

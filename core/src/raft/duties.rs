@@ -34,6 +34,8 @@ pub enum Duty {
     AlarmAsLearner,
     /// It sends records to a peer that repairs its files.
     LendRecords,
+    /// It confirms its leader by requests, announces entries, and hands over to a nearer member.
+    SaveRoundTrips,
 }
 
 /// Something that keeps a member from some of its duties.
@@ -93,10 +95,13 @@ const FORBIDDEN: [(Condition, &[Duty]); 14] = {
         (Condition::OwesRaise, &[Archive]),
         // No archiving, because a restore would apply etcd's entries by Holdfast's rules. No alarm
         // from a learner, because it would stop the writes of the etcds.
-        (Condition::Mixed, &[ManageMembers, Archive, RecordTimes, AlarmAsLearner, LendRecords]),
+        (
+            Condition::Mixed,
+            &[ManageMembers, Archive, RecordTimes, AlarmAsLearner, LendRecords, SaveRoundTrips],
+        ),
         (
             Condition::Fenced,
-            &[TakePart, Lead, SaveState, NameLeader, ManageMembers, Serve, Archive],
+            &[TakePart, Lead, SaveState, NameLeader, ManageMembers, Serve, Archive, SaveRoundTrips],
         ),
     ]
 };

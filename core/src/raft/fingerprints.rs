@@ -48,7 +48,8 @@ impl Raft {
     /// Adds this log's fingerprints to a message. Returns false if the message must be dropped,
     /// because it names an entry that a later leader may have replaced.
     pub(crate) fn prove(&self, message: &mut RaftMessage) -> bool {
-        let names_entry = message.kind == RaftKind::Append || message.is_acknowledgement();
+        let names_entry = matches!(message.kind, RaftKind::Append | RaftKind::Durable)
+            || message.is_acknowledgement();
         let index = if names_entry { message.log.index } else { self.last().index };
         message.proof = self
             .point(self.commit())

@@ -6,8 +6,8 @@
 //! message is valid, and has no effect. The crate learns of the change when the node applies the
 //! entry.
 //!
-//! The crate has no field for the term of a proposal. So that term travels in `commit_term`, which
-//! the crate forwards unread.
+//! The crate has no field for the term of a proposal, or of a request for a read index. So that term
+//! travels in `commit_term`, which the crate forwards unread.
 
 use bytes::Bytes;
 use raft::eraftpb;
@@ -55,7 +55,7 @@ pub(crate) fn from_raft(message: eraftpb::Message) -> RaftMessage {
         proof: None,
         extension: None,
     };
-    if ours.kind == RaftKind::Propose && ours.commit_term != Term(0) {
+    if ours.kind.is_forwarded() && ours.commit_term != Term(0) {
         let term = std::mem::take(&mut ours.commit_term);
         ours.extend(Extension::SenderTerm(term));
     }
@@ -65,7 +65,9 @@ pub(crate) fn from_raft(message: eraftpb::Message) -> RaftMessage {
 pub(crate) fn to_raft(message: RaftMessage) -> eraftpb::Message {
     let kind = KINDS.iter().find(|(ours, _)| *ours == message.kind);
     let mut to = eraftpb::Message::default();
-    to.set_msg_type(kind.expect("every kind is in the table").1);
+    to.set_msg_type(
+        kind.expect("only announcements have no counterpart, and raft never gets those").1,
+    );
     to.from = message.from.0;
     to.to = message.to.0;
     to.term = message.term.0;
@@ -99,6 +101,12 @@ pub(super) fn proposal(
         entries: vec![entry_to_raft(Entry { at: Position::default(), kind, data })].into(),
         ..Default::default()
     }
+}
+
+/// A request for a read index, from a member in `term`.
+pub(super) fn read_request(from: MemberId, term: Term, context: Bytes) -> eraftpb::Message {
+    let msg_type = MessageType::MsgReadIndex;
+    eraftpb::Message { msg_type, ..proposal(from, term, EntryKind::Normal, context) }
 }
 
 pub fn entry_from_raft(entry: &eraftpb::Entry) -> Entry {

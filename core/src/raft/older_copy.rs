@@ -11,6 +11,10 @@
 //! is no candidate itself. So an entry that was committed with its acknowledgement stays in the log
 //! of every later leader.
 //!
+//! A follower also commits announced entries without the leader's knowledge (`raft/announcements.rs`). If
+//! it restarts without one that the leader has not committed, the leader names that entry, too. Most likely
+//! the member never had it. So the leader sends the entries first, and nobody reports a loss.
+//!
 //! For this comparison, two members that connect tell each other the end of their durable logs.
 //!
 //! Leaves out acknowledgements and votes of earlier terms, which no leader remembers.
@@ -51,15 +55,22 @@ pub(super) struct OlderCopies {
     /// The latest incarnation of each peer that has connected. A log loses no entries within one
     /// incarnation.
     runs: BTreeMap<MemberId, Incarnation>,
-    /// For each member that came back with lost entries: the leader's term, and the last committed
-    /// entry that the member had acknowledged to this leader.
-    lost: BTreeMap<MemberId, (Term, Position)>,
+    /// For each member that came back with lost entries: the leader's term, and the last of them.
+    lost: BTreeMap<MemberId, (Term, Loss)>,
     /// The virtual tail: the last lost entry that this member may have acknowledged (law 4).
     tail: Option<Position>,
     /// The last lost entry that a leader has reported to this member since the process started.
     named: Position,
     /// The entry in `named`, until it is reported to the operator.
-    untold: Option<Position>,
+    untold: Option<Loss>,
+}
+
+/// The last entry that may have been committed with a member's help, and that the member lacks.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Loss {
+    pub upto: Position,
+    /// The member has acknowledged some of the missing entries. Otherwise they were only announced.
+    pub is_certain: bool,
 }
 
 impl OlderCopies {
@@ -75,7 +86,11 @@ impl Raft {
     pub fn connected(&mut self, peer: MemberId, hello: &PeerHello) -> bool {
         self.older_copies.runs.retain(|member, _| self.raw.progress(*member).is_some());
         let before = self.older_copies.runs.insert(peer, hello.incarnation);
-        if before == Some(hello.incarnation) || self.role() != Role::Leader {
+        if before == Some(hello.incarnation) {
+            return false;
+        }
+        if self.role() != Role::Leader {
+            self.forget_announcement();
             return false;
         }
         if self.older_copies.lost.contains_key(&peer) {
@@ -87,24 +102,36 @@ impl Raft {
         let term = self.log().term_at(last.index);
         let known = if term == Some(last.term) { last.index } else { Index(0) };
         let lowered = self.raw.lower_matched(peer, known, last.index.min(own));
-        let Some(acknowledged) = lowered else { return false };
-        self.remember_lost_entry(peer, last, acknowledged);
-        last.index < acknowledged
+        if let Some(acknowledged) = lowered {
+            self.remember_lost_entry(peer, last, acknowledged.min(self.commit()), true);
+        }
+        let announced = self.announced();
+        if announced > self.commit().max(known) && self.voters().contains(&peer) {
+            self.raw.send_after(peer, last.index.min(own));
+            self.remember_lost_entry(peer, last, announced, false);
+        }
+        lowered.is_some_and(|acknowledged| last.index < acknowledged)
     }
 
-    /// Remembers the committed entry that a peer must regain before it may vote freely. Does
+    /// Remembers the entry that a peer must regain before it may vote freely. Does
     /// nothing if this log has already dropped the entry, because the other members have then
     /// committed later entries without the peer.
-    fn remember_lost_entry(&mut self, peer: MemberId, last: Position, acknowledged: Index) {
-        let index = acknowledged.min(self.commit());
+    fn remember_lost_entry(
+        &mut self,
+        peer: MemberId,
+        last: Position,
+        index: Index,
+        is_certain: bool,
+    ) {
         let Some(term) = self.log().term_at(index) else { return };
         let (counted, now) = (Position { term, index }, self.term());
         if last < counted {
             // Keeps the later entry if a loss of this peer was already recorded in this term: the
             // peer may still lack that entry.
             let before = self.older_copies.lost.get(&peer).filter(|(term, _)| *term == now);
-            let counted = before.map_or(counted, |(_, before)| counted.max(*before));
-            self.older_copies.lost.insert(peer, (now, counted));
+            let upto = before.map_or(counted, |(_, before)| counted.max(before.upto));
+            let is_certain = is_certain || before.is_some_and(|(_, before)| before.is_certain);
+            self.older_copies.lost.insert(peer, (now, Loss { upto, is_certain }));
             // Sends a heartbeat at once: until the peer knows the entry, it may vote for any
             // candidate.
             self.call(|raw| raw.ping());
@@ -119,10 +146,12 @@ impl Raft {
             None => heartbeat.commit = Index(0),
         }
         let to = heartbeat.to;
-        let Some((term, counted)) = self.older_copies.lost.get(&to).copied() else { return };
-        let lacks = self.raw.progress(to).is_some_and(|progress| progress.matched < counted.index);
+        let Some((term, loss)) = self.older_copies.lost.get(&to).copied() else { return };
+        let lacks =
+            self.raw.progress(to).is_some_and(|progress| progress.matched < loss.upto.index);
         if term == heartbeat.term && lacks {
-            heartbeat.extend(Extension::LostEntry(counted));
+            heartbeat.extend(Extension::LostEntry(loss.upto));
+            heartbeat.reject = !loss.is_certain;
         } else {
             self.older_copies.lost.remove(&to);
         }
@@ -142,7 +171,8 @@ impl Raft {
             let copies = &mut self.older_copies;
             copies.tail = copies.tail.max(Some(lost));
             if copies.named < lost {
-                (copies.named, copies.untold) = (lost, Some(lost));
+                let is_certain = !heartbeat.reject;
+                (copies.named, copies.untold) = (lost, Some(Loss { upto: lost, is_certain }));
             }
         }
     }
@@ -181,9 +211,12 @@ impl Raft {
         must_not
     }
 
-    /// The last committed entry that this member has lost, if the operator has not been told yet.
-    pub fn take_lost(&mut self) -> Option<Position> {
-        self.older_copies.untold.take()
+    /// What this member has lost, if the operator has not been told yet. Announced entries are worth a report
+    /// only if their leader is gone before it has sent them.
+    pub(crate) fn take_lost(&mut self) -> Option<Loss> {
+        let is_due = self.older_copies.untold?.is_certain || self.leader().is_none();
+        let loss = self.older_copies.untold.take_if(|_| is_due)?;
+        (loss.is_certain || self.missing().is_some()).then_some(loss)
     }
 
     /// The lost entry that this member must regain before it may vote freely.

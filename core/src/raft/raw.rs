@@ -9,13 +9,14 @@
 //! | `election_elapsed` | `set_elapsed` | The crate has no voter that votes and never campaigns. Its timers also run during flushes. |
 //! | `recent_active` of a peer | `set_active` | The crate notices a peer only when a message is complete. |
 //! | `vote` | `vote_for_leader` | A member that has lost entries may have lost its vote of this term, too. |
-//! | `matched`, `next_idx` and `state` of a peer | `lower_matched` | The crate assumes that no member loses an acknowledged entry. |
+//! | `matched`, `next_idx` and `state` of a peer | `lower_matched`, `send_after` | The crate assumes that no member loses an acknowledged entry. |
 //! | `state` and `pending_snapshot` of a peer | `pause`, `resume` | The crate stops sending entries only while it waits for the end of a snapshot. |
 //! | `paused`, `ins` and `state` of a peer | `raw/resending.rs` | The crate takes each answer to a heartbeat for a sign that entries were lost. |
 //! | `ins` of a peer | `raw/window.rs` | The crate bounds the number of appends in flight, and not their bytes. |
 //! | `msgs` | `raw/commit_notices.rs` | The crate answers an append that only brings a new commit index. |
+//! | `read_only`, `read_states` and `msgs` | `raw/read_indexes.rs` | The crate confirms each read by heartbeats, and takes a read index for committed. |
 //! | the entries of `raft_log` | `append` | A repair gets entries from members that do not lead. |
-//! | `raft_log.committed` | `commit_to` | A repair learns from the same members what is committed. |
+//! | `raft_log.committed` | `commit_to` | A repair learns from the same members what is committed. A follower commits announced entries. |
 //!
 //! | reads | reason |
 //! |---|---|
@@ -40,6 +41,7 @@ use crate::entry::Entry;
 use crate::id::{Index, MemberId, Position, Term};
 
 mod commit_notices;
+mod read_indexes;
 mod resending;
 mod window;
 
@@ -71,6 +73,7 @@ impl Raw {
             eraftpb::MessageType::MsgHeartbeatResponse => self.step_heartbeat_response(message),
             eraftpb::MessageType::MsgAppendResponse => self.step_append_response(message),
             eraftpb::MessageType::MsgAppend => self.step_append(message),
+            eraftpb::MessageType::MsgReadIndexResp => self.step_read_response(message),
             _ => self.0.step(message),
         };
         self.free_unused_slots();
@@ -83,10 +86,6 @@ impl Raw {
 
     pub(super) fn ping(&mut self) {
         self.0.ping();
-    }
-
-    pub(super) fn read_index(&mut self, context: Vec<u8>) {
-        self.0.read_index(context);
     }
 
     pub(crate) fn transfer_leader(&mut self, to: MemberId) {
@@ -193,6 +192,16 @@ impl Raw {
             progress.next_idx = last.0 + 1;
         }
         Some(Index(acknowledged))
+    }
+
+    /// Sends a peer the entries after `last` at once, unless it is paused or gets a snapshot.
+    pub(super) fn send_after(&mut self, peer: MemberId, last: Index) {
+        let progress = self.0.raft.mut_prs().get_mut(peer.0);
+        if let Some(progress) = progress.filter(|it| it.state != ProgressState::Snapshot) {
+            progress.become_probe();
+            progress.next_idx = last.0 + 1;
+            self.0.raft.send_append(peer.0);
+        }
     }
 
     /// Pauses a peer, so that it gets only heartbeats. During a snapshot transfer the peer is

@@ -69,6 +69,14 @@ impl<T> Reads<T> {
         self.gathering.push(reader);
     }
 
+    /// Takes a reader whose read index is known already.
+    pub(crate) fn join_at(&mut self, index: Index, reader: T) {
+        match self.indexed[self.confirmed_count..].last_mut().filter(|(last, _)| *last == index) {
+            Some((_, readers)) => readers.push(reader),
+            None => self.indexed.push((index, vec![reader])),
+        }
+    }
+
     /// Starts the next batch, and returns the context to ask the leader with. Returns `None` if no
     /// reader waits, or if the batch is not due yet. After a timeout, the next batch starts
     /// even without new readers, because its answer also serves the earlier batches.
@@ -98,8 +106,12 @@ impl<T> Reads<T> {
     }
 
     /// Retries all unanswered batches once a new leader can answer, because the requests to the
-    /// previous leader may be lost.
-    pub(crate) fn ask_again(&mut self) {
+    /// previous leader may be lost. Also retries the batches whose read index is above `commit`: that
+    /// entry may have been replaced, and the new log may never reach its index.
+    pub(crate) fn ask_again(&mut self, commit: Index) {
+        let uncommitted = self.indexed.extract_if(.., |(index, _)| *index > commit);
+        self.gathering.extend(uncommitted.flat_map(|(_, readers)| readers));
+        self.confirm_again();
         let asked = std::mem::take(&mut self.asked);
         self.gathering.extend(asked.into_values().flat_map(|batch| batch.readers));
     }

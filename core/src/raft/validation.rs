@@ -16,7 +16,8 @@
 //!  5. if it is an Append, has only entries with terms from 1 up to the leader's. The same holds for the
 //!     entry before them, if there is one: the crate uses term 0 for every entry that a log does not have;
 //!  6. asks for no snapshot, which is the leader's decision, and has no priority in elections;
-//!  7. if it is a heartbeat, names no entry of a later term than its own.
+//!  7. if it is a heartbeat, names no entry of a later term than its own;
+//!  8. if it is an announcement, names an entry of its own term.
 //!
 //! Worked example: two heartbeats are dropped. One has term 0. The other one commits entry 9, but
 //! this log ends at 8.
@@ -41,15 +42,15 @@ pub(super) fn is_sound(message: &RaftMessage, last: Index) -> bool {
 /// sender (`fencing/proofs.rs`). Skips law 3 (indexes within this log), which a delay or a loss of
 /// entries can break.
 pub(crate) fn is_possible(message: &RaftMessage) -> bool {
-    let forwarded = matches!(message.kind, RaftKind::Propose | RaftKind::ReadIndex);
     let said = match message.kind {
         RaftKind::Heartbeat => message.lost_entry().is_none_or(|lost| lost.term <= message.term),
         RaftKind::Append => attaches(message),
+        RaftKind::Durable => message.log.term == message.term,
         RaftKind::ReadIndex | RaftKind::ReadIndexResponse => message.entries.len() == 1,
         RaftKind::Propose => !message.entries.is_empty(),
         _ => true,
     };
-    said && (message.term.0 == 0) == forwarded
+    said && (message.term.0 == 0) == message.kind.is_forwarded()
         && message.request_snapshot.0 == 0
         && message.priority == 0
         && numbers(message).all(|number| number < NUMBERS_END)
@@ -121,6 +122,7 @@ mod tests {
             (5, RaftMessage { log: Position::new(8, 0), ..append }),
             (6, RaftMessage { priority: 1, ..heartbeat.clone() }),
             (6, RaftMessage { request_snapshot: Index(1), ..heartbeat.clone() }),
+            (8, RaftMessage { log: Position::new(8, 2), ..message(RaftKind::Durable) }),
             (7, RaftMessage { extension: lost(8, 4), ..heartbeat }),
         ] {
             assert!(!is_sound(&bad, last), "law {law}: {bad:?}");

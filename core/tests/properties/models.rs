@@ -5,7 +5,7 @@
 //! the [`Budget`] of a model is used up. `MODELS_LARGE=1` selects larger bounds, and `--nocapture`
 //! shows the numbers of states.
 //!
-//! Leaves out:
+//! `models/round_trips.rs` has a finer model, with single messages and flushes. The others leave out:
 //!  * Crashes between a write and its flush. A disk flushes at once.
 //!  * Most orders of single messages. In a step two members talk until both are silent. Only
 //!    forwarded proposals can arrive late.
@@ -15,6 +15,7 @@
 //! Worked example: n1 and n2 have committed a put, and the planted bug M261 is on. The checker prints
 //! three steps: the log of n2 loses the put, n2 asks n3 for it in vain, and n2 elects n3.
 
+mod clients;
 mod cluster;
 mod disk;
 mod exchange;
@@ -24,7 +25,9 @@ mod member;
 mod process;
 mod proposals;
 mod replacements;
+mod round_trips;
 mod step;
+mod transit;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
@@ -160,6 +163,9 @@ impl Scenario {
 
 /// The bounds for `cargo test`, or those for `MODELS_LARGE=1`.
 fn chosen(small: &[Bounds], large: &[Bounds]) -> Vec<Bounds> {
-    let is_large = std::env::var_os("MODELS_LARGE").is_some_and(|value| value == "1");
-    if is_large { large.to_vec() } else { small.to_vec() }
+    if is_large() { large.to_vec() } else { small.to_vec() }
+}
+
+fn is_large() -> bool {
+    std::env::var_os("MODELS_LARGE").is_some_and(|value| value == "1")
 }

@@ -43,6 +43,14 @@ impl Script {
             "stateless" => self.world()?.stateless = Some(member(rest.first())?),
             "cramp" => self.world()?.slot(member(rest.first())?)?.disk.lacks_room = true,
             "deaf" => self.world()?.deaf = Some(member(rest.first())?),
+            "far" => {
+                let (id, time) = (member(rest.first())?, duration(rest.get(1).ok_or("how far?")?)?);
+                self.world()?.move_away(id, time);
+            }
+            "mute" => {
+                self.world()?.mute =
+                    rest.iter().map(|it| member(Some(it))).collect::<Result<_, _>>()?
+            }
             "show" => return self.show(),
             "keys" => return self.keys(member(rest.first())?),
             "turn" => self.world()?.turns(member(rest.first())?, number(rest.get(1)).unwrap_or(1)),
@@ -364,6 +372,7 @@ fn cluster(words: &[&str]) -> Result<World, String> {
             "cache" => limits.log_cache_bytes = value as usize,
             "quota" => limits.quota_bytes = Some(value),
             "unsaved" => limits.unsaved_bytes_max = value,
+            "near" => limits.leader_near_majority = value == 1,
             "sticky" => limits.sticky_no_space = value == 1,
             "note" => limits.lease_checkpoint_interval = Some(Duration::from_secs(value)),
             "slice" => limits.apply_slice_keys = value as usize,

@@ -23,6 +23,9 @@ pub(crate) fn is_told(fact: &Fact) -> bool {
         | Fact::Parted { .. }
         | Fact::ProposalsFailed { .. }
         | Fact::LeadershipOffered { .. }
+        | Fact::HandsOverForDistance { .. }
+        | Fact::ChosenAsNearer { .. }
+        | Fact::AwaitsAnnounced { .. }
         | Fact::MembersChanged { .. }
         | Fact::ChangeRefused { .. }
         | Fact::MatchedLowered { .. }
@@ -181,6 +184,7 @@ fn message_words(message: &Message) -> Option<String> {
         | Message::Repair(_)
         | Message::Space(_)
         | Message::Health(_)
+        | Message::Distance(_)
         | Message::Summary(_) => None,
     }
 }
@@ -207,6 +211,7 @@ fn raft_words(message: &RaftMessage) -> Option<String> {
         RaftKind::ReadIndexResponse => format!("read index {}", message.log.index),
         RaftKind::TimeoutNow => "elect yourself".to_owned(),
         RaftKind::TransferLeader => "hand over".to_owned(),
+        RaftKind::Durable => format!("durable {}", message.log),
         RaftKind::Snapshot => "snapshot".to_owned(),
     })
 }

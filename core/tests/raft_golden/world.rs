@@ -16,7 +16,7 @@ use holdfast_core::id::{Incarnation, LeaseId, MemberId, RequestId, RevSub, Term}
 use holdfast_core::limits::Limits;
 use holdfast_core::machine;
 use holdfast_core::machine::takeover::MixedParts;
-use holdfast_core::message::{Message, PeerHello, SnapshotMeta};
+use holdfast_core::message::{DistanceNote, Message, PeerHello, SnapshotMeta};
 use holdfast_core::mvcc::memory_store::MemoryStore;
 use holdfast_core::node::input::Input;
 use holdfast_core::node::output::{Effect, Output};
@@ -74,8 +74,12 @@ pub(crate) struct World {
     pub force_new: Option<MemberId>,
     /// The member whose next start finds its state damaged.
     pub stateless: Option<MemberId>,
+    /// The members whose messages are lost although their connections last.
+    pub mute: BTreeSet<MemberId>,
     /// The member that gets no messages about disks or health.
     pub deaf: Option<MemberId>,
+    /// The round trip that a member measures to a peer. Messages still arrive at once.
+    round_trips: BTreeMap<(MemberId, MemberId), Duration>,
     /// A script has made the data of the members differ.
     is_parted: bool,
     /// The members that identify as etcds in their handshake. They run the same core as the other members.
@@ -252,6 +256,16 @@ impl World {
         self.run_until_idle();
     }
 
+    /// Lets a member and its peers connect anew, and measure this round trip.
+    pub(crate) fn move_away(&mut self, id: MemberId, round_trip: Duration) {
+        self.run(round_trip);
+        for (from, to) in self.others(id).into_iter().flat_map(|peer| [(id, peer), (peer, id)]) {
+            self.round_trips.insert((from, to), round_trip);
+            self.greet(from, to);
+        }
+        self.run_until_idle();
+    }
+
     pub(crate) fn is_cut(&self, a: MemberId, b: MemberId) -> bool {
         self.cut.contains(&(a, b))
     }
@@ -301,6 +315,11 @@ impl World {
             let odd =
                 message.entries.iter_mut().filter(|it| codec::original_of(&it.data).is_some());
             odd.for_each(|entry| entry.data = odd_entry(self.etcds.contains(&to)));
+        }
+        if let Input::Message { from, message: Message::Distance(note) } = &mut input
+            && let DistanceNote::Answer { sent, .. } = note
+        {
+            *sent = *sent - self.round_trips.get(&(*from, to)).copied().unwrap_or_default();
         }
         if let Some(slot) = self.slots.get_mut(&to).filter(|slot| slot.node.is_some()) {
             slot.inbox.push_back(input);
@@ -377,7 +396,7 @@ impl World {
             Effect::Send { to, message: Message::Space(_) | Message::Health(_) }
                 if self.deaf == Some(to) => {}
             Effect::Send { to, message } => {
-                if !self.is_cut(id, to) {
+                if !self.is_cut(id, to) && !self.mute.contains(&id) {
                     self.give(to, Input::Message { from: id, message });
                 }
             }

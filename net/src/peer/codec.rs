@@ -10,7 +10,7 @@
 //! An [`Extension`] has no bytes of its own. It travels in a field that its kind of message does
 //! not use, so that older members can read the message. Zero in that field means no extension.
 //!
-//! Worked example: `LeaseAsk{number: 7, id: l5, renew: true}` is 17 bytes: 7 as u64, 5 as i64, 01.
+//! Worked example: `LeaseAsk{number: 7, id: l5, renew: true, term: t0}` is 17 bytes: 7 as u64, 5 as i64, 01.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use holdfast_core::api::rejection::Rejection;
@@ -23,6 +23,7 @@ use holdfast_core::message::{
 
 use super::frame::{Frame, FrameError, HEADER, Kind, write_frame};
 
+mod distance;
 mod hash;
 mod health;
 mod lineage;
@@ -42,6 +43,9 @@ const RAFT_BYTES: usize = 2 + 10 * 8 + 4 + 4;
 const FLAG_REJECT: u8 = 1;
 const FLAG_SNAPSHOT: u8 = 2;
 const FLAG_PROOF: u8 = 4;
+
+const ASK_RENEW: u8 = 1;
+const ASK_TERM: u8 = 2;
 
 pub fn encode_frame(message: &Message, out: &mut BytesMut) {
     out.reserve(frame_len(message));
@@ -64,6 +68,9 @@ pub fn encode_frame(message: &Message, out: &mut BytesMut) {
         Message::Repair(message) => write_frame(Kind::Repair, out, |out| repair::put(message, out)),
         Message::Space(note) => write_frame(Kind::Space, out, |out| space::put(*note, out)),
         Message::Health(note) => write_frame(Kind::Health, out, |out| health::put(*note, out)),
+        Message::Distance(note) => {
+            write_frame(Kind::Distance, out, |out| distance::put(*note, out))
+        }
         Message::Summary(summary) => {
             write_frame(Kind::Summary, out, |out| lineage::put_summary(summary, out))
         }
@@ -79,12 +86,14 @@ pub fn frame_len(message: &Message) -> usize {
             RAFT_BYTES + entries.sum::<usize>() + raft.context.len() + snapshot + proof
         }
         Message::Summary(summary) => lineage::summary_len(summary),
+        Message::LeaseAsk(ask) if ask.term != Term(0) => 25,
         Message::LeaseAsk(_) | Message::ChangeRefused(_) => 17,
         Message::LeaseAnswer(LeaseAnswer { outcome: LeaseOutcome::Alive { .. }, .. }) => 33,
         Message::LeaseAnswer(_) => 9,
         Message::Repair(message) => repair::payload_len(message),
         Message::Space(note) => space::payload_len(*note),
         Message::Health(note) => health::payload_len(*note),
+        Message::Distance(note) => distance::payload_len(*note),
         Message::HashAsk(_) => 24,
         Message::HashAnswer(HashAnswer { outcome: HashOutcome::Hash(_), .. }) => 37,
         Message::HashAnswer(_) => 17,
@@ -117,6 +126,7 @@ pub fn decode(frame: &Frame) -> Result<Message, FrameError> {
         Kind::Repair => Message::Repair(repair::take(&mut fields)?),
         Kind::Space => Message::Space(space::take(&mut fields)?),
         Kind::Health => Message::Health(health::take(&mut fields)?),
+        Kind::Distance => Message::Distance(distance::take(&mut fields)?),
         Kind::Summary => Message::Summary(lineage::take_summary(&mut fields)?),
     };
     fields.end()?;
@@ -189,7 +199,7 @@ fn take_extension(raft: &mut RaftMessage) -> Option<Extension> {
         RaftKind::Heartbeat if raft.log != Position::default() => {
             Some(Extension::LostEntry(std::mem::take(&mut raft.log)))
         }
-        RaftKind::Propose if raft.commit_term != Term(0) => {
+        kind if kind.is_forwarded() && raft.commit_term != Term(0) => {
             Some(Extension::SenderTerm(std::mem::take(&mut raft.commit_term)))
         }
         _ => None,
@@ -235,15 +245,20 @@ fn take_entry(fields: &mut Fields) -> Result<Entry, FrameError> {
 fn put_ask(ask: LeaseAsk, out: &mut BytesMut) {
     out.put_u64_le(ask.number);
     out.put_i64_le(ask.id.0);
-    out.put_u8(u8::from(ask.renew));
+    let has_term = ask.term != Term(0);
+    out.put_u8(u8::from(ask.renew) | if has_term { ASK_TERM } else { 0 });
+    if has_term {
+        out.put_u64_le(ask.term.0);
+    }
 }
 
 fn take_ask(fields: &mut Fields) -> Result<LeaseAsk, FrameError> {
-    Ok(LeaseAsk {
-        number: fields.u64()?,
-        id: LeaseId(fields.u64()? as i64),
-        renew: fields.flag("renew flag")?,
-    })
+    let (number, id, flags) = (fields.u64()?, LeaseId(fields.u64()? as i64), fields.u8()?);
+    let term = Term(if flags & ASK_TERM != 0 { fields.u64()? } else { 0 });
+    if flags & !ASK_RENEW != if term == Term(0) { 0 } else { ASK_TERM } {
+        return Err(fields.bad("flag"));
+    }
+    Ok(LeaseAsk { number, id, renew: flags & ASK_RENEW != 0, term })
 }
 
 fn put_answer(answer: LeaseAnswer, out: &mut BytesMut) {

@@ -53,6 +53,8 @@ pub enum Kind {
     Space = 27,
     /// `Message::Health`
     Health = 28,
+    /// `Message::Distance`
+    Distance = 29,
 }
 
 impl Kind {
@@ -76,6 +78,7 @@ impl Kind {
             Space,
             Summary,
             Health,
+            Distance,
         ]
         .into_iter()
         .find(|kind| *kind as u8 == number)

@@ -536,6 +536,9 @@ impl Link {
 fn protocol_of(message: &Message) -> u16 {
     match message {
         Message::Health(HealthNote::SavesVote { .. }) => 12,
+        Message::Distance(_) => 13,
+        Message::Raft(raft) if raft.kind == RaftKind::Durable => 13,
+        Message::LeaseAsk(ask) if ask.term.0 != 0 => 13,
         _ => PROTOCOLS.0,
     }
 }

@@ -464,6 +464,7 @@ fn limits(values: &Values) -> Result<Limits, ConfigError> {
         sticky_no_space: values.switch("sticky-nospace-alarm"),
         strict_reconfig_check: values.switch("strict-reconfig-check"),
         learners_max: values.count("max-learners"),
+        leader_near_majority: values.switch("leader-near-majority"),
         auto_replace: values.switch("auto-replace"),
         scrub_interval: Some(period(values, "scrub-interval")?)
             .filter(|interval| !interval.is_zero()),

@@ -92,6 +92,7 @@ pub(super) fn send(takeover: &Rc<Takeover>, link: &Rc<Link>, message: Message) {
         | Message::ChangeRefused(_)
         | Message::Space(_)
         | Message::Health(_)
+        | Message::Distance(_)
         | Message::Summary(_)
         | Message::Repair(_) => {}
     }

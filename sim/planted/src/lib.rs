@@ -20,8 +20,14 @@ pub use faults::run_fault_test;
 const TESTS: [&str; 4] = ["mutants", "madsim_mutants", "properties", "engine"];
 
 /// Each of these modules of the test program `properties` must run a test with planted bugs.
-const PROPERTY_MODULES: [&str; 5] =
-    ["lessor", "watch", "models::proposals", "models::lost_entries", "models::replacements"];
+const PROPERTY_MODULES: [&str; 6] = [
+    "lessor",
+    "watch",
+    "models::proposals",
+    "models::lost_entries",
+    "models::replacements",
+    "models::round_trips",
+];
 
 const FEATURES: [&str; 2] = ["--features", "holdfast-madsim/mutants"];
 

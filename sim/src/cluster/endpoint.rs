@@ -14,7 +14,7 @@ use holdfast_member::edge::{Arrival, CallQuery, Edge};
 use holdfast_net::call::StreamId;
 
 use super::grpc_server::GrpcServer;
-use super::slot::OWN_CALL;
+use super::slot::is_own_call;
 use crate::clients::history::OpId;
 use crate::laws::Requests;
 
@@ -58,7 +58,7 @@ impl Direct {
         self.edge.flush(now, inbox);
         for event in &inbox[before..] {
             if let DriverInput::Core(Input::Request(request)) = event
-                && let Some(call) = self.edge.asker(request.id).filter(|call| *call != OWN_CALL)
+                && let Some(call) = self.edge.asker(request.id).filter(|call| !is_own_call(*call))
             {
                 requests.ops.insert(request.id, OpId(call.0 as usize));
             }

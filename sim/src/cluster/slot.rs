@@ -413,6 +413,11 @@ impl Cluster {
 /// The call id of requests that a member sends itself.
 pub(crate) const OWN_CALL: StreamId = StreamId(u64::MAX);
 
+/// Whether a call is [`OWN_CALL`], or one of a script. Scripts number their calls down from there.
+pub(crate) fn is_own_call(call: StreamId) -> bool {
+    call.0 > u64::MAX / 2
+}
+
 pub fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("no message").to_string()

@@ -3,6 +3,7 @@
 pub(super) mod r10_who_votes;
 pub(super) mod r11_majorities_meet;
 pub(super) mod r12_lost_data;
+pub(super) mod r14_announcements;
 pub(super) mod r1_one_leader;
 pub(super) mod r2_committed_stays;
 pub(super) mod r3_term_and_vote;

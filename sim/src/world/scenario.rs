@@ -1,6 +1,7 @@
 //! Runs a cluster without clients and without a schedule of faults. A script sends the requests,
 //! causes the faults, and waits for their effects.
 
+mod distance;
 pub mod runs;
 
 use std::ops::Range;

@@ -270,7 +270,7 @@ impl Node {
         if self.proposer.applied(entry.at.term, is_unapplied) {
             self.last_turn.has_follow_up = true;
             self.members.term_begun(*now, entry.at.term, &self.requests);
-            self.reads.ask_again();
+            self.reads.ask_again(self.raft.commit());
             self.leases.ask_again();
         }
         if let Some(digest) = self.machine.digest() {

@@ -150,9 +150,10 @@ impl Lessor {
         self.primary
     }
 
-    /// Whether [`Lessor::renew`] would confirm a renewal now.
-    pub(crate) fn can_renew(&self, now: Instant, id: LeaseId) -> bool {
-        self.leases.get(&id).is_some_and(|lease| lease.deadline > now && lease.noted == Noted::No)
+    /// Whether [`Lessor::renew`] would answer now, without waiting for a command.
+    pub(crate) fn can_answer(&self, now: Instant, id: LeaseId) -> bool {
+        let is_plain = |lease: &Lease| lease.deadline > now && lease.noted == Noted::No;
+        self.is_primary() && self.leases.get(&id).is_none_or(is_plain)
     }
 
     pub fn granted(&mut self, now: Instant, id: LeaseId, ttl: i64, granted: Index) {

@@ -130,6 +130,11 @@ impl Appends {
         self.took
     }
 
+    /// How long the disk takes for a batch: as long as for the last one, or as the present one has waited.
+    pub(crate) fn flush_time(&self, now: Instant) -> Duration {
+        self.waits_since().map_or(self.took, |since| self.took.max(now.since(since)))
+    }
+
     /// Whether no further entries may wait for the disk. The log stops at twice these bytes.
     pub(crate) fn is_full(&self, limits: &Limits) -> bool {
         self.bytes >= 2 * limits.append_messages_in_flight_max * limits.entry_bytes_max

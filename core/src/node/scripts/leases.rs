@@ -27,7 +27,7 @@ use super::runner::Printed;
 use super::{OWN, config, leader, request_id, show_entry, take_entries};
 use crate::api::response::Body;
 use crate::api::status::Role;
-use crate::id::{Index, LeaseId, MemberId};
+use crate::id::{Index, LeaseId, MemberId, Term};
 use crate::machine::LeaseChange;
 use crate::message::{LeaseAnswer, LeaseAsk, LeaseOutcome, Message};
 use crate::node::output::{Effect, Output};
@@ -105,13 +105,12 @@ impl World {
                 self.ask(node, words[1], question, &mut out);
             }
             "peer" => {
-                let ask = LeaseAsk { number: 9, id: LeaseId(number(2)?), renew: true };
-                let answer =
-                    self.leases.take_peer_question(&node, MemberId(2), ask, &mut self.reads);
-                out.effects.extend(answer.map(|answer| {
-                    let message = Message::LeaseAnswer(answer);
-                    Effect::Send { to: MemberId(2), message }
-                }));
+                let ask =
+                    LeaseAsk { number: 9, id: LeaseId(number(2)?), renew: true, term: Term(0) };
+                match WaitingQuestion::of_peer(&node, MemberId(2), ask) {
+                    Ok(question) => self.reads.join(IndexWaiter::Lease(question)),
+                    Err(refusal) => out.send(MemberId(2), Message::LeaseAnswer(refusal)),
+                }
             }
             "indexed" => self.finish_reads(node, &mut out),
             "answer" => {
@@ -147,7 +146,7 @@ impl World {
         let deadline = self.now + node.limits.request_timeout;
         self.requests.add(sequence, OpenRequest { deadline, is_proposal: false });
         self.leases.take_question(&node, request_id(sequence), question, &mut self.reads);
-        self.leases.send_questions(&node, &mut self.reads, out);
+        self.leases.send_questions(&node, Term(0), &mut self.reads, out);
     }
 
     fn finish_reads(&mut self, node: NodeContext<'_>, out: &mut Output) {

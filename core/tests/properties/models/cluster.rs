@@ -348,6 +348,7 @@ impl Cluster {
             run: Incarnation(*starts),
             records_birth: self.rules.has_births(),
             replaces_members: self.rules == Rules::AutomaticReplacement,
+            is_slow: false,
         });
         self.machines.insert(machine, Machine::Running(process));
     }

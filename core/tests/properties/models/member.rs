@@ -6,16 +6,19 @@ use std::time::Duration;
 
 use holdfast_core::api::membership::{MemberChange, Membership, PeerRefusal, Started, Version};
 use holdfast_core::api::request::{Ask, Identity, Op, Put, Request};
+use holdfast_core::api::response::Response;
 use holdfast_core::api::status::{Role, Status};
-use holdfast_core::entry::{Entry, EntryKind, codec};
+use holdfast_core::entry::{Append, Entry, EntryKind, codec};
 use holdfast_core::fencing::admission::Admission;
 use holdfast_core::fencing::newcomer::{Claim, Listing};
 use holdfast_core::fencing::standing::Introduction;
-use holdfast_core::id::{ClusterId, Incarnation, Index, MemberId, Position, RequestId, Term};
+use holdfast_core::id::{
+    ClusterId, Incarnation, Index, LeaseId, MemberId, Position, RequestId, Term,
+};
 use holdfast_core::limits::Limits;
 use holdfast_core::machine;
 use holdfast_core::message::repair::Repair;
-use holdfast_core::message::{Message, PeerHello, RaftKind};
+use holdfast_core::message::{DistanceNote, Message, PeerHello, RaftKind};
 use holdfast_core::mvcc::memory_store::MemoryStore;
 use holdfast_core::node::input::Input;
 use holdfast_core::node::output::{Effect, Output};
@@ -31,6 +34,7 @@ const HEARTBEAT: Duration = Duration::from_millis(200);
 pub(super) const ELECTION_TICKS: u32 = 5;
 /// The id of a member's replacement is the member's id plus this number.
 pub(super) const SUCCESSOR_STEP: u64 = 17;
+pub(super) const ROUND_TRIP: Duration = Duration::from_millis(40);
 const TURNS_MAX: usize = 100;
 
 /// Everything that determines how a process begins.
@@ -40,6 +44,8 @@ pub(super) struct Start {
     pub run: Incarnation,
     pub records_birth: bool,
     pub replaces_members: bool,
+    /// Log batches wait for [`Event::Flush`].
+    pub is_slow: bool,
 }
 
 /// What travels from one member to another.
@@ -66,12 +72,29 @@ pub(super) enum Event {
     Disconnect(MemberId),
     Receive(MemberId, Parcel),
     Shipped(MemberId, bool),
+    /// The oldest log batch that waits becomes durable.
+    Flush,
+    /// A peer's answer shows its round trip of [`ROUND_TRIP`], and the time of its flushes.
+    Measure(MemberId, Duration),
+    /// A client makes the call with this number.
+    Call(u8, Call),
+}
+
+#[derive(Clone, Copy, Debug, Hash, PartialEq)]
+pub(super) enum Call {
+    Put,
+    Read,
+    Grant(LeaseId),
+    Revoke(LeaseId),
+    Renew(LeaseId),
 }
 
 /// A process's reaction to one event.
 #[derive(Debug, Default)]
 pub(super) struct Reaction {
     pub sent: Vec<(MemberId, Parcel)>,
+    /// The calls that have succeeded, by their numbers.
+    pub answers: Vec<(u8, Response)>,
     pub objection: Option<PeerRefusal>,
     pub has_halted: bool,
 }
@@ -103,6 +126,10 @@ pub(super) struct Summary {
     pub disk: Arc<Disk>,
     pub run: Incarnation,
     pub status: Status,
+    /// The last committed entry, which the disk may still lack.
+    pub committed: Position,
+    /// Whether a log batch waits for its flush.
+    pub is_flushing: bool,
     pub memory: Arc<Memory>,
     /// This field and the next two are derived from the log and the applied index.
     pub known: Arc<Membership>,
@@ -144,6 +171,9 @@ pub(super) struct Member {
     staged: Option<Arc<Checkpoint>>,
     /// The key of each put that has no answer yet.
     keys: BTreeMap<RequestId, u8>,
+    calls: BTreeMap<RequestId, u8>,
+    /// The log batches that wait for their flushes; `None` if the disk flushes at once.
+    unflushed: Option<VecDeque<Append>>,
     runs: BTreeMap<MemberId, Incarnation>,
     memory: Memory,
     pub summary: Summary,
@@ -151,30 +181,18 @@ pub(super) struct Member {
 
 impl Member {
     pub(super) fn new(start: &Start) -> Member {
-        let Start { disk, run, records_birth, replaces_members } = start.clone();
-        let limits = Limits {
-            heartbeat: HEARTBEAT,
-            election_timeout: HEARTBEAT * ELECTION_TICKS,
-            batch_spacing: Duration::ZERO,
-            catchup_entries: 0,
-            ageing_period: Duration::MAX,
-            audit_trail: 64,
-            strict_reconfig_check: false,
-            auto_replace: replaces_members,
-            successor_id_step: SUCCESSOR_STEP,
-            ..Limits::default()
-        };
+        let Start { disk, run, records_birth, replaces_members, is_slow } = start.clone();
         let started = Some(Started { birth: disk.birth, version: Version::OWN });
         let config = NodeConfig {
             member: disk.id,
             incarnation: run,
-            limits,
+            limits: limits(replaces_members),
             seed: 1,
             started: started.filter(|_| records_birth),
             tells_entries: false,
             advertised: None,
         };
-        let (store, now) = (disk.checkpoint.store.clone(), Instant(0));
+        let (store, now) = (disk.checkpoint.store.clone(), Instant(0) + ROUND_TRIP);
         let losses = Losses { tail: disk.tail, ..Losses::default() };
         let recovered = Recovered { losses, ..Recovered::intact(disk.boot()) };
         let node = Node::start(config, recovered, &store, now).expect("a start");
@@ -185,6 +203,8 @@ impl Member {
             disk: Arc::new(disk),
             run,
             status: node.status(),
+            committed: Position::default(),
+            is_flushing: false,
             memory: Arc::default(),
             known: Arc::default(),
             introduction: Arc::new(introduction),
@@ -199,6 +219,8 @@ impl Member {
             records_birth,
             staged: None,
             keys: BTreeMap::new(),
+            calls: BTreeMap::new(),
+            unflushed: is_slow.then(VecDeque::new),
             runs: BTreeMap::new(),
             memory: Memory::default(),
             summary,
@@ -225,12 +247,12 @@ impl Member {
                 Input::Wake
             }
             Event::Put(key) => {
-                let request = self.request(put(key));
+                let request = self.request(Ask::Propose(put(key)));
                 self.keys.insert(request.id, key);
                 self.memory.waiting.insert(key, BTreeSet::new());
                 Input::Request(request)
             }
-            Event::Change(change) => Input::Request(self.request(Op::Member(change))),
+            Event::Change(change) => Input::Request(self.request(Ask::Propose(Op::Member(change)))),
             Event::Claim(member) => Input::Claimed(Claim { member, has_certificate: false }),
             Event::Checkpoint => Input::CheckpointWanted,
             Event::Meet(introduction) => {
@@ -256,16 +278,29 @@ impl Member {
                 Input::Staged { from, term, meta: self.staged.insert(checkpoint).meta.clone() }
             }
             Event::Shipped(to, complete) => Input::Shipped { to, complete },
+            Event::Flush => {
+                let oldest = self.unflushed.as_mut().and_then(VecDeque::pop_front);
+                self.flush(oldest.expect("a batch waits"))
+            }
+            Event::Measure(from, flush) => {
+                let (sent, to_majority) = (self.now - ROUND_TRIP, None);
+                let message = Message::Distance(DistanceNote::Answer { sent, flush, to_majority });
+                Input::Message { from, message }
+            }
+            Event::Call(number, call) => {
+                let request = self.request(call.ask());
+                self.calls.insert(request.id, number);
+                Input::Request(request)
+            }
         }
     }
 
     /// A request that never times out, so that it can always be proposed again.
-    fn request(&mut self, op: Op) -> Request {
+    fn request(&mut self, ask: Ask) -> Request {
         self.requests += 1;
         let (member, incarnation) = (self.summary.disk.id, self.summary.run);
         let id = RequestId { member, incarnation, sequence: self.requests };
-        let (identity, ask) = (Identity::default(), Ask::Propose(op));
-        Request { id, identity, ask, deadline: Instant::NEVER }
+        Request { id, identity: Identity::default(), ask, deadline: Instant::NEVER }
     }
 
     /// Runs turns until the node has nothing more to do at this time.
@@ -289,12 +324,13 @@ impl Member {
     fn act(&mut self, effect: Effect, reaction: &mut Reaction) -> Option<Input> {
         match effect {
             Effect::Append(append) => {
-                let seq = append.seq;
                 if self.node.status().role == Role::Leader {
                     self.note_proposals(&append.entries, append.hard_state.term);
                 }
-                self.disk().append(append);
-                return Some(Input::Synced { seq });
+                match &mut self.unflushed {
+                    Some(unflushed) => unflushed.push_back(append),
+                    None => return Some(self.flush(append)),
+                }
             }
             Effect::Send { to, message } => {
                 if let Message::Raft(raft) = &message
@@ -309,6 +345,7 @@ impl Member {
                 let terms = self.keys.remove(&id).and_then(|key| self.memory.waiting.remove(&key));
                 let is_repeat = terms.is_some_and(|terms| terms.len() > 1);
                 self.memory.has_answered_repeat |= is_repeat && result.is_ok();
+                reaction.answers.extend(self.calls.remove(&id).zip(result.ok()));
             }
             Effect::Checkpoint { meta, .. } => {
                 let (at, checkpoint) = (meta.at, Checkpoint::new(meta, self.store.clone()));
@@ -331,6 +368,12 @@ impl Member {
             Effect::Fetch { .. } => unreachable!("the whole log fits into memory"),
         }
         None
+    }
+
+    fn flush(&mut self, append: Append) -> Input {
+        let seq = append.seq;
+        self.disk().append(append);
+        Input::Synced { seq }
     }
 
     fn disk(&mut self) -> &mut Disk {
@@ -379,6 +422,9 @@ impl Member {
         }
         let (summary, memory) = (&mut self.summary, &mut self.memory);
         summary.status = self.node.status();
+        let index = summary.status.commit;
+        summary.committed = Position { index, term: self.node.log_term(index).unwrap_or_default() };
+        summary.is_flushing = self.unflushed.as_ref().is_some_and(|batches| !batches.is_empty());
         memory.acknowledged.retain(|_, _| summary.leads());
         memory.runs = memory.acknowledged.keys().map(|peer| (*peer, self.runs[peer])).collect();
         memory.answers.retain(|_, _| tail.is_some());
@@ -391,6 +437,33 @@ impl Member {
                 summary.known = Arc::new(self.admission.membership().clone());
                 summary.listing = Arc::new(self.admission.listing(ClusterId(1), founders()));
             }
+        }
+    }
+}
+
+fn limits(replaces_members: bool) -> Limits {
+    Limits {
+        heartbeat: HEARTBEAT,
+        election_timeout: HEARTBEAT * ELECTION_TICKS,
+        batch_spacing: Duration::ZERO,
+        catchup_entries: 0,
+        ageing_period: Duration::MAX,
+        audit_trail: 64,
+        strict_reconfig_check: false,
+        auto_replace: replaces_members,
+        successor_id_step: SUCCESSOR_STEP,
+        ..Limits::default()
+    }
+}
+
+impl Call {
+    fn ask(self) -> Ask {
+        match self {
+            Call::Put => Ask::Propose(put(1)),
+            Call::Read => Ask::ReadIndex,
+            Call::Grant(id) => Ask::Propose(Op::LeaseGrant { id, ttl: 3600 }),
+            Call::Revoke(id) => Ask::Propose(Op::LeaseRevoke { id }),
+            Call::Renew(id) => Ask::LeaseKeepAlive { id },
         }
     }
 }

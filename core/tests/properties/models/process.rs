@@ -17,7 +17,8 @@ use super::member::{Event, Member, Reaction, Start, Summary};
 const CACHED_MAX: usize = 500_000;
 
 pub(super) struct Process {
-    number: u64,
+    /// Differs between any two pasts.
+    pub number: u64,
     origin: Origin,
     pub summary: Summary,
     /// The process's reaction to its last event.

@@ -1,6 +1,8 @@
 //! Tests that messages survive encoding and decoding, and that damaged ones are errors.
 
 use super::super::frame::FrameReader;
+use holdfast_core::message::DistanceNote;
+
 use super::*;
 use holdfast_core::api::withdrawal::Trouble;
 use holdfast_core::fencing::lineage::{Lineage, Point, Proof, Summary};
@@ -62,7 +64,7 @@ fn summary() -> impl Strategy<Value = Summary> {
 }
 
 fn raft() -> impl Strategy<Value = RaftMessage> {
-    let kind = (1u8..=14).prop_map(|n| RaftKind::from_wire(n).expect("1 to 14 are all kinds"));
+    let kind = (1u8..=15).prop_map(|n| RaftKind::from_wire(n).expect("1 to 15 are all kinds"));
     let log = position().prop_flat_map(|log| (Just(log), entries_after(log)));
     let numbers = any::<[u64; 7]>();
     let snapshot = proptest::option::of(meta());
@@ -203,6 +205,19 @@ fn health_note() -> impl Strategy<Value = HealthNote> {
     })
 }
 
+fn distance_note() -> impl Strategy<Value = DistanceNote> {
+    let time = || (0..u64::MAX).prop_map(std::time::Duration::from_nanos);
+    let sent = || any::<u64>().prop_map(holdfast_core::time::Instant);
+    prop_oneof![
+        sent().prop_map(|sent| DistanceNote::Ask { sent }),
+        (sent(), time(), proptest::option::of(time())).prop_map(|(sent, flush, to_majority)| {
+            DistanceNote::Answer { sent, flush, to_majority }
+        }),
+        Just(DistanceNote::Stay),
+        Just(DistanceNote::Nearer),
+    ]
+}
+
 fn message() -> impl Strategy<Value = Message> {
     prop_oneof![
         3 => raft().prop_map(Message::Raft),
@@ -214,8 +229,8 @@ fn message() -> impl Strategy<Value = Message> {
         1 => (any::<(u64, i64)>(), hash_outcome()).prop_map(|((number, revision), outcome)| {
             Message::HashAnswer(HashAnswer { number, revision: Revision(revision), outcome })
         }),
-        1 => any::<(u64, i64, bool)>().prop_map(|(number, id, renew)| {
-            Message::LeaseAsk(LeaseAsk { number, id: LeaseId(id), renew })
+        1 => (any::<(u64, i64, bool)>(), 0..3u64).prop_map(|((number, id, renew), term)| {
+            Message::LeaseAsk(LeaseAsk { number, id: LeaseId(id), renew, term: Term(term) })
         }),
         1 => (any::<u64>(), outcome())
             .prop_map(|(number, outcome)| Message::LeaseAnswer(LeaseAnswer { number, outcome })),
@@ -224,6 +239,7 @@ fn message() -> impl Strategy<Value = Message> {
         1 => summary().prop_map(Message::Summary),
         1 => space_note().prop_map(Message::Space),
         2 => health_note().prop_map(Message::Health),
+        1 => distance_note().prop_map(Message::Distance),
     ]
 }
 
@@ -315,6 +331,7 @@ fn extensions_travel_in_unused_fields() {
         (7, None, [1, 2, 5, 0, 0, 0, 0]),
         (1, Some(term), [1, 2, 0, 0, 0, 0, 5]),
         (1, None, [1, 2, 0, 0, 0, 0, 0]),
+        (10, Some(term), [1, 2, 0, 0, 0, 0, 5]),
     ] {
         let payload = [&[kind, 0], numbers.map(u64::to_le_bytes).as_flattened(), &[0; 32]].concat();
         let kind = RaftKind::from_wire(kind).expect("it is a kind");

@@ -43,7 +43,7 @@ fn accept(bytes: &[u8]) -> (Link, Vec<LinkEvent>) {
 }
 
 fn ask(number: u64) -> Message {
-    Message::LeaseAsk(LeaseAsk { number, id: LeaseId(5), renew: true })
+    Message::LeaseAsk(LeaseAsk { number, id: LeaseId(5), renew: true, term: Term(0) })
 }
 
 #[test]

@@ -11,6 +11,7 @@ import { NEARLY_FULL, nameOf, problems, whyFull } from "./health.js";
 const REASONS = {
   start: "The winner had known no leader since its start.",
   handed_over: "The leader handed over.",
+  nearer_to_majority: "The leader handed over to a member that is nearer to a majority.",
   leader_disconnected: "The leader was disconnected.",
   leader_silent: "The leader was connected, but silent.",
   majority_lost: "The leader had lost its majority.",

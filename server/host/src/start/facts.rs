@@ -69,7 +69,13 @@ pub(super) fn log(own: Own, fact: &Fact) {
             to = revision.0,
             "raised the revision, so that no client sees one of the earlier history again"
         ),
-        Fact::ServesAgain => info!("{fact}"),
+        Fact::ServesAgain | Fact::ChosenAsNearer { .. } => info!("{fact}"),
+        Fact::HandsOverForDistance { to, near, far } => info!(
+            to = %hex(to),
+            "own-round-trip" = ?far,
+            "its-round-trip" = ?near,
+            "this leader hands over to a member that is nearer to a majority"
+        ),
         Fact::Yields { to } => {
             warn!(to = format!("{:x}", to.0), "this leader is unfit, so it hands over")
         }
@@ -83,6 +89,7 @@ pub(super) fn log(own: Own, fact: &Fact) {
         | Fact::ChangeRefused { .. }
         | Fact::Removed
         | Fact::MatchedLowered { .. }
+        | Fact::AwaitsAnnounced { .. }
         | Fact::EntriesLost { .. } => warn!("{fact}"),
         Fact::SnapshotInstalled { at } => info!(
             "current-snapshot-index" = at.index.0,

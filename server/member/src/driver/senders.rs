@@ -121,6 +121,7 @@ fn is_open(message: &Message) -> bool {
             | RaftKind::ReadIndex
             | RaftKind::ReadIndexResponse
             | RaftKind::TimeoutNow
+            | RaftKind::Durable
             | RaftKind::TransferLeader => false,
         },
         // A member with a full disk may lack the entry that adds its leader.
@@ -141,6 +142,7 @@ fn is_open(message: &Message) -> bool {
             Repair::AskRecords { .. } | Repair::Records { .. } | Repair::AskState { .. },
         )
         | Message::Transfer(Transfer::Have { .. })
+        | Message::Distance(_)
         | Message::LeaseAsk(_)
         | Message::LeaseAnswer(_)
         | Message::ChangeRefused(_)
@@ -157,8 +159,8 @@ mod tests {
     use holdfast_core::id::{Incarnation, LeaseId, RevSub, Revision, Term};
     use holdfast_core::message::repair::{Fragment, LogAnswer, RecordsAnswer};
     use holdfast_core::message::{
-        ChangeRefused, HashAnswer, HashAsk, HashOutcome, HealthNote, LeaseAnswer, LeaseAsk,
-        LeaseOutcome, RaftMessage,
+        ChangeRefused, DistanceNote, HashAnswer, HashAsk, HashOutcome, HealthNote, LeaseAnswer,
+        LeaseAsk, LeaseOutcome, RaftMessage,
     };
     use holdfast_net::peer::frame::Kind;
 
@@ -174,9 +176,12 @@ mod tests {
                 Vec::new()
             }
             Kind::Raft => (0..=u8::MAX).filter_map(RaftKind::from_wire).map(raft).collect(),
-            Kind::LeaseAsk => {
-                closed(Message::LeaseAsk(LeaseAsk { number, id: LeaseId(7), renew: true }))
-            }
+            Kind::LeaseAsk => closed(Message::LeaseAsk(LeaseAsk {
+                number,
+                id: LeaseId(7),
+                renew: true,
+                term: Term(1),
+            })),
             Kind::LeaseAnswer => {
                 closed(Message::LeaseAnswer(LeaseAnswer { number, outcome: LeaseOutcome::Missing }))
             }
@@ -184,6 +189,7 @@ mod tests {
                 let (incarnation, why) = (Incarnation(1), ChangeRefused::REASONS[0]);
                 closed(Message::ChangeRefused(ChangeRefused { sequence: 1, incarnation, why }))
             }
+            Kind::Distance => closed(Message::Distance(DistanceNote::Stay)),
             Kind::Summary => vec![(Message::Summary(Default::default()), true)],
             Kind::Health => vec![(Message::Health(HealthNote::IsWhole { number }), true)],
             Kind::Space => {

@@ -116,6 +116,12 @@ pub(super) const FLAGS: &[Flag] = &[
         "Members of a new cluster: name=url,name=url.",
     ),
     served("initial-cluster-state", State, "new", "new, or existing to join a running cluster."),
+    own(
+        "leader-near-majority",
+        Switch,
+        "true",
+        "A leader hands over to a voter that has been much nearer to a majority for half a minute.",
+    ),
     served(
         "strict-reconfig-check",
         Switch,

@@ -25,6 +25,8 @@ enum Why {
     /// The leader asked it to take over, because the leader stops, a client requested a transfer,
     /// or the leader's disk is slow.
     HandedOver,
+    /// The leader asked it to take over, because it is nearer to a majority.
+    Nearer,
     /// The leader was silent, and there was no connection to it.
     Disconnected,
     /// The leader was silent, although the connection to it existed.
@@ -33,9 +35,10 @@ enum Why {
     OwnLoss,
 }
 
-const REASONS: [(&str, Why); 5] = [
+const REASONS: [(&str, Why); 6] = [
     ("start", Why::Start),
     ("handed_over", Why::HandedOver),
+    ("nearer_to_majority", Why::Nearer),
     ("leader_disconnected", Why::Disconnected),
     ("leader_silent", Why::Silent),
     ("majority_lost", Why::OwnLoss),
@@ -47,6 +50,8 @@ pub struct Leadership {
     role: Cell<Role>,
     term: Cell<Term>,
     why: Cell<Why>,
+    /// The last term whose leader has chosen this member because of its distance.
+    chosen_in: Cell<Option<Term>>,
     won: [Counter; REASONS.len()],
     /// How often this member was the leader and lost the majority, or was replaced by another
     /// leader.
@@ -78,6 +83,7 @@ impl Leadership {
                 }
             }
             Fact::LeadershipOffered { .. } => self.offers.add(1),
+            Fact::ChosenAsNearer { term } => self.chosen_in.set(Some(*term)),
             Fact::BecameRole { role, term } => {
                 let (before, old_term) = (self.role.replace(*role), self.term.replace(*term));
                 if before == Role::Leader {
@@ -104,7 +110,11 @@ impl Leadership {
                 self.why.set(if connected { Why::Silent } else { Why::Disconnected });
             }
             // A member that is asked to take over skips the pre-vote.
-            ((Role::Follower, Role::Candidate), Some(_)) => self.why.set(Why::HandedOver),
+            ((Role::Follower, Role::Candidate), Some(_)) => {
+                let is_nearer =
+                    self.chosen_in.get().is_some_and(|it| it.0 + 1 == self.term.get().0);
+                self.why.set(if is_nearer { Why::Nearer } else { Why::HandedOver });
+            }
             ((_, Role::Leader), _) => {
                 let place = REASONS.iter().position(|(_, why)| *why == self.why.get());
                 self.won[place.expect("every reason is in the table")].add(1);

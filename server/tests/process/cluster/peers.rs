@@ -62,7 +62,7 @@ async fn a_process_that_is_no_member_gets_neither_records_nor_entries() {
     let (from, below) = (RevSub::default(), RevSub { main: Revision(100), sub: 0 });
     for question in [
         Message::Repair(Repair::AskRecords { number: 1, from, below }),
-        Message::LeaseAsk(LeaseAsk { number: 2, id: LeaseId(7), renew: true }),
+        Message::LeaseAsk(LeaseAsk { number: 2, id: LeaseId(7), renew: true, term: Term(0) }),
         Message::Repair(Repair::AskEntries { number: 3, from: Some(Index(1)) }),
     ] {
         asking.send(&question).expect("the link is open");

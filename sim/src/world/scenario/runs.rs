@@ -5,6 +5,7 @@
 //! Worked example: the seed 9 has a replacement, incomplete requests and a full disk. In the madsim world
 //! it has a clumsy and a forgetful operator.
 
+use super::distance::{self, traps};
 use crate::config::VARIATION;
 use crate::world::archive::rollback;
 use crate::world::flood::{self, hoarders};
@@ -39,7 +40,7 @@ pub enum Operator {
     Forgetful,
 }
 
-const RUNS: [(&[&str], Share, Play); 19] = {
+const RUNS: [(&[&str], Share, Play); 21] = {
     use {Play::*, Share::*};
     [
         (&["R20"], Seeds(6, 0), Events(two_histories::old_copy)),
@@ -52,6 +53,8 @@ const RUNS: [(&[&str], Share, Play); 19] = {
         (&[slow_link::LAW], Seeds(6, 5), Events(slow_link::play)),
         (&[rollback::LAW], Seeds(6, 5), Events(rollback::play)),
         (&[full_disk::LAW], Seeds(12, 9), Events(full_disk::play)),
+        (&[distance::LAW], Seeds(48, 2), Events(distance::play)),
+        (&[traps::LAW], Seeds(6, 2), Events(traps::play)),
         (&["C1", "C2"], Varied(6, 1), Troubled(Script::Clients)),
         (&["C3"], Varied(12, 10), Troubled(Script::Deletes)),
         (&["C4"], Varied(6, 5), Troubled(Script::Changes)),

@@ -78,7 +78,11 @@ impl TakeOver {
             &Query::LeaseKeepAlive { id } | &Query::LeaseTimeToLive { id, .. } => {
                 let (number, renew) = (self.number(), query == Query::LeaseKeepAlive { id });
                 self.etcd(member).waiters.insert(number, Waiter::Lease(op, revision));
-                self.send(member, leader, Packet::LeaseAsk(LeaseAsk { number, id, renew }));
+                self.send(
+                    member,
+                    leader,
+                    Packet::LeaseAsk(LeaseAsk { number, id, renew, term: Default::default() }),
+                );
             }
             _ => match self.request_of(query, op) {
                 Ok(request) => {

@@ -4,7 +4,7 @@ use super::{parse_with, parse_with_file};
 use crate::config::flags::variable;
 use crate::config::{Command, Config, Machine};
 
-const SETTINGS: [(&str, &str); 12] = [
+const SETTINGS: [(&str, &str); 13] = [
     ("answer-memory-bytes", "64MiB"),
     ("archive-bytes", "5000000000"),
     ("archive-keys", "/etc/archive.pub"),
@@ -13,6 +13,7 @@ const SETTINGS: [(&str, &str); 12] = [
     ("auto-replace", "true"),
     ("disk-driver", "pool"),
     ("edge-threads", "3"),
+    ("leader-near-majority", "false"),
     ("memory-bytes", "1GiB"),
     ("scrub-bytes-per-second", "1000000"),
     ("scrub-interval", "5h"),

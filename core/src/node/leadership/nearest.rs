@@ -1,0 +1,85 @@
+//! Moves the leadership to a voter that is much nearer to a majority.
+//!
+//! Each write waits for the leader's round trip to a majority. Only a leader decides to hand over, so no
+//! vote depends on a distance.
+//!
+//! Laws:
+//!  1. A voter is *much nearer* if its round trip to a majority is less than half the leader's, and shorter
+//!     by more than [`GAIN_LEAST`]. That must last for a whole [`PERIOD`] of this leadership.
+//!  2. The voter must work, and its flush must not use up the gain.
+//!  3. A member that leads because of an operator or a slow disk stays for [`STAY`].
+//!  4. The leader's own traffic can delay all its questions. So it hands over only if it has asked once in
+//!     that period while it was sending little.
+//!
+//! Worked example: n1 and n2 are 1 ms apart, and n3 is 40 ms from both. n3 wins an election. Half a minute
+//! later it hands over to n1.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::distances::{Distances, PERIOD};
+use crate::api::status::Role;
+use crate::id::MemberId;
+use crate::raft::duties::Duty;
+use crate::raft::{NodeContext, Raft};
+use crate::time::Instant;
+
+const GAIN_LEAST: Duration = Duration::from_millis(5);
+const STAY: Duration = Duration::from_secs(3600);
+
+/// The pause after an attempt. A hand-over that fails holds writes back for an election timeout.
+const RETRY: Duration = Duration::from_secs(300);
+
+/// A leader sends little while its uncommitted entries have fewer bytes (law 4).
+const QUIET_BYTES: usize = 64 << 10;
+
+#[derive(Debug, Default)]
+pub(super) struct Nearest {
+    /// Since when each of these voters has been much nearer than this leader.
+    nearer: BTreeMap<MemberId, Instant>,
+    /// The last round of questions that left while this leader was sending little.
+    quiet_at: Option<Instant>,
+    stays_until: Instant,
+}
+
+impl Nearest {
+    pub(super) fn stay(&mut self, now: Instant) {
+        self.stays_until = now + STAY;
+    }
+
+    /// The voter to hand over to, with its round trip to a majority and this leader's. Called with each
+    /// round of questions.
+    pub(super) fn choose(
+        &mut self,
+        node: &NodeContext<'_>,
+        distances: &Distances,
+        raft: &Raft,
+    ) -> Option<(MemberId, Duration, Duration)> {
+        let (now, before) = (node.now, std::mem::take(&mut self.nearer));
+        let may_move = node.limits.leader_near_majority && raft.may(Duty::SaveRoundTrips);
+        let far = distances.to_majority(raft).filter(|_| may_move && node.role == Role::Leader)?;
+        let was_quiet = self.quiet_at.is_some_and(|at| now.since(at) < PERIOD);
+        self.quiet_at = is_quiet(raft).then_some(now).or(self.quiet_at);
+        let mut ripe = Vec::new();
+        for voter in raft.voters() {
+            let Some(peer) = distances.peer(voter) else { continue };
+            let is_much_nearer = |near: &Duration| *near < far / 2 && far - *near > GAIN_LEAST;
+            let Some(near) = peer.to_majority.filter(is_much_nearer) else { continue };
+            let since = before.get(&voter).copied().unwrap_or(now);
+            self.nearer.insert(voter, since);
+            if now.since(since) >= PERIOD && peer.flush < far - near && raft.works(voter) {
+                ripe.push((near, voter));
+            }
+        }
+        let is_free = now >= self.stays_until && !raft.is_handing_over() && !raft.change_pending();
+        let (near, heir) = ripe.into_iter().min().filter(|_| is_free && was_quiet)?;
+        self.stays_until = now + RETRY;
+        Some((heir, near, far))
+    }
+}
+
+fn is_quiet(raft: &Raft) -> bool {
+    let mut members = raft.voters().into_iter().chain(raft.learners());
+    raft.log().bytes_from(raft.commit().next()).is_some_and(|bytes| bytes < QUIET_BYTES)
+        && !members.any(|member| raft.needs_snapshot(member))
+}
