@@ -45,7 +45,7 @@ use measure::Measure;
 use outcome::{Kind, Line, Outcome};
 use rows::{Fact, ROWS, Row, Scale, Stage, is_named};
 use stats::{Metric, Pairs, Run, Sample};
-use trials::{backup, benchmark, cliffs, idle, overload, replace, soak, sweep};
+use trials::{backup, benchmark, cliffs, distance, idle, overload, replace, soak, sweep};
 
 use crate::loadgen::Tls;
 
@@ -78,6 +78,8 @@ pub enum What {
     ControlPlane,
     /// What clients notice of slow disks, links and processors. Needs root.
     Sweep,
+    /// How many round trips a client waits when the members are far apart. Needs root.
+    Distance,
 }
 
 /// Measures and reports. Returns whether every run has passed.
@@ -101,6 +103,7 @@ impl What {
             What::Cliffs => (cliffs::ids().collect(), cliffs::run),
             What::ControlPlane => (control_plane::IDS.to_vec(), control_plane::run),
             What::Sweep => (sweep::ids().collect(), sweep::run),
+            What::Distance => (distance::IDS.to_vec(), distance::run),
         }
     }
 }
@@ -139,6 +142,9 @@ pub struct Options {
     /// The nodes of `compare control-plane`; 1,000, or 100 with --quick.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     pub nodes: Option<u64>,
+    /// The milliseconds of a round trip between the members of `compare control-plane`. Needs root.
+    #[arg(long, value_name = "MS")]
+    pub round_trip: Option<u16>,
     /// The size of each value in `compare backup`.
     // The values are written 25 at a time, and etcd refuses a request above 1.5 MiB.
     #[arg(long, default_value_t = 4_000, value_parser = clap::value_parser!(u16).range(100..=50_000))]
@@ -243,8 +249,8 @@ impl Options {
                 "`compare control-plane`, `compare sweep`, and `compare overload` without --rows,";
             return Err(format!("only {commands} take --control-group"));
         }
-        if self.nodes.is_some() && !is_control_plane {
-            return Err("only `compare control-plane` takes --nodes".to_owned());
+        if (self.nodes.is_some() || self.round_trip.is_some()) && !is_control_plane {
+            return Err("only `compare control-plane` takes --nodes and --round-trip".to_owned());
         }
         for name in &self.rows {
             if !ids.iter().any(|id| is_named(id, std::slice::from_ref(name))) {

@@ -19,4 +19,6 @@ pub mod sweep;
 pub mod takeover;
 pub mod twin;
 
+pub use faults::testbed::namespaces::delay_ports;
+pub use faults::testbed::relay::Relay;
 pub use holdfast_net::proto;

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 pub(crate) use holdfast_jepsen::harness::Side;
 use holdfast_jepsen::harness::{self, Folder, Signal};
+use holdfast_jepsen::{Relay, delay_ports};
 
 use crate::loadgen::{self, Config, Report, Tls};
 
@@ -31,6 +32,14 @@ pub(crate) struct Cluster {
     leader: usize,
     /// The members' client addresses, the leader's first.
     endpoints: Vec<SocketAddr>,
+}
+
+/// Delays the packets between members. The calling thread moves into their network namespace for good.
+pub(crate) fn delay_peers(
+    members: &harness::Cluster,
+    round_trip: Duration,
+) -> Result<Relay, String> {
+    delay_ports(&Vec::from_iter(members.layout.ports.iter().map(|(_, peer)| *peer)), round_trip)
 }
 
 impl Server<'_> {
@@ -76,6 +85,11 @@ impl Cluster {
     /// The flags that name the first member and its cluster, for a restore.
     pub(crate) fn identity(&self) -> Vec<String> {
         self.members.identity(0)
+    }
+
+    /// Puts the members this far apart, before they start. See [`delay_peers`].
+    pub(crate) fn delay_peers(&self, round_trip: Duration) -> Result<Relay, String> {
+        delay_peers(&self.members, round_trip)
     }
 
     /// Runs a load on all members, and measures their processes.

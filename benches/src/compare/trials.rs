@@ -3,6 +3,7 @@
 pub(super) mod backup;
 pub(super) mod benchmark;
 pub(super) mod cliffs;
+pub(super) mod distance;
 pub(super) mod idle;
 pub(super) mod overload;
 mod relay;

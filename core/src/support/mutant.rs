@@ -195,6 +195,19 @@ pub enum Bug {
     CopiesKeepTails = 472,
     StopSkipsCheck = 473,
     CeilingIgnored = 480,
+    ConfirmationReleasesQueue = 500,
+    ConfirmedBeforeOwnCommit = 501,
+    ReadIndexLacksAnnounced = 502,
+    AnnouncedForgottenAtStop = 503,
+    AnnouncesToSlowFollowers = 504,
+    AnnouncementOutlivesTerm = 505,
+    RenewalIgnoresAnnounced = 506,
+    RenewalWaitsForAll = 507,
+    AppendTakenForAnnouncement = 508,
+    AnnouncedEntriesUnprotected = 509,
+    AnnouncesToLearners = 510,
+    AnnouncesAcrossChange = 511,
+    AnyFollowerConfirms = 512,
 }
 
 thread_local!(static ACTIVE: Cell<u16> = const { Cell::new(0) });

@@ -8,7 +8,7 @@ use holdfast_core::support::mutant::Bug;
 use super::Mutant;
 
 #[rustfmt::skip]
-pub(crate) const MUTANTS: [Mutant; 168] = [
+pub(crate) const MUTANTS: [Mutant; 181] = [
     // A follower acknowledges an entry and loses its power. Then a leader without the entry is
     // elected.
     row(Bug::MessagesBeforeFlush, "R7", 105_000_000_000_897, "messages are sent before the log is flushed"),
@@ -390,6 +390,32 @@ pub(crate) const MUTANTS: [Mutant; 168] = [
     row(Bug::StateNeverDiscarded, "C5", 8, "a member keeps its outdated state although it may discard it"),
     // Forty connections keep their incomplete requests.
     row(Bug::CeilingIgnored, "H4", 9, "no connection is refused above the ceiling"),
+    // A request from before an election reaches the deposed leader after a read of its own client.
+    row(Bug::ConfirmationReleasesQueue, "R15", 44, "a follower's request also confirms the reads that are queued at the leader"),
+    // The new leader does not know that its predecessor has answered a put.
+    row(Bug::ConfirmedBeforeOwnCommit, "R15", 50, "a request confirms a leader that has not committed in its term"),
+    // A follower answers a put, and its acknowledgement is lost.
+    row(Bug::ReadIndexLacksAnnounced, "R15", 2, "a read index does not cover the announced entries"),
+    // As with M502, but the reads begin when the leader has stopped announcing.
+    row(Bug::AnnouncedForgottenAtStop, "R15", 8, "a leader that stops announcing forgets what it has announced"),
+    // A read at the leader waits for the flush of a follower.
+    row(Bug::AnnouncesToSlowFollowers, "N4", 2, "a leader announces entries to followers with slow disks"),
+    // A follower gets an announcement without its entries, and commits those of the next term.
+    row(Bug::AnnouncementOutlivesTerm, "R15", 32, "an announcement counts in a later term"),
+    // A follower grants a lease, and the leader says that there is none.
+    row(Bug::RenewalIgnoresAnnounced, "R15", 14, "a renewal does not wait for the announced entries of its lease"),
+    // Renewals at a follower take two round trips while clients write.
+    row(Bug::RenewalWaitsForAll, "N4", 2, "a renewal waits for all announced entries"),
+    // A follower answers a put while both other disks are slow.
+    row(Bug::AppendTakenForAnnouncement, "R15", 26, "a follower takes an append for proof of the leader's flush"),
+    // A follower answers a put, is rolled back, and elects a member without the put.
+    row(Bug::AnnouncedEntriesUnprotected, "R15", 38, "a leader does not remind a restarted follower of announced entries"),
+    // A learner is added to three far voters.
+    row(Bug::AnnouncesToLearners, "R14", 0, "a leader announces entries to learners"),
+    // The members of a far cluster are changed.
+    row(Bug::AnnouncesAcrossChange, "R14", 0, "a leader announces entries while a membership change is pending"),
+    // A deposed leader is cut off with one of its four followers.
+    row(Bug::AnyFollowerConfirms, "R15", 56, "the request of any member confirms the leader"),
 ];
 
 /// The bugs that only the madsim world finds: it alone runs their code, or has their operator.

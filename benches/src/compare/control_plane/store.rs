@@ -10,11 +10,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use holdfast_jepsen::Relay;
 use holdfast_jepsen::harness::{self, Folder, Signal};
 
 use super::volume::Volume;
 use super::{Run, at, patiently};
-use crate::compare::cluster::{Server, Side};
+use crate::compare::cluster::{Server, Side, delay_peers};
 use crate::compare::disk;
 use crate::compare::trials::output_of;
 use crate::loadgen;
@@ -35,6 +36,7 @@ pub(super) struct Store {
     /// When each member was found to have ended by itself.
     ended: [Option<Instant>; MEMBERS],
     logs: PathBuf,
+    _relay: Option<Relay>,
     /// Declared last, so that it is removed after the members have ended and the volume is unmounted.
     _folder: Folder,
 }
@@ -69,7 +71,9 @@ impl Store {
             }
         };
         let (ended, logs) = ([None; MEMBERS], logs.to_owned());
-        Ok(Store { side, members, volume: None, groups, ended, logs, _folder: folder })
+        let round_trip = run.options.round_trip.map(|ms| Duration::from_millis(ms.into()));
+        let _relay = round_trip.map(|time| delay_peers(&members, time)).transpose()?;
+        Ok(Store { side, members, volume: None, groups, ended, logs, _relay, _folder: folder })
     }
 
     /// Starts a new cluster, which is empty or has the content of a snapshot.

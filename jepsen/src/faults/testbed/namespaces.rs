@@ -12,6 +12,7 @@ use std::fs::{self, File};
 use std::net::Ipv4Addr;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::process::Command;
+use std::time::Duration;
 
 use super::relay::{Relay, Shape};
 use super::{Link, kernel, on_own_thread};
@@ -49,20 +50,49 @@ impl Namespaces {
 
     /// Sends the packets on these links through a new relay. A router can have only one.
     pub(crate) fn relay(&self, links: &[Link], shape: Shape) -> Result<Relay, String> {
-        let device = kernel::new_tun(c"relay").map_err(|cause| format!("/dev/net/tun: {cause}"))?;
-        // The relay returns packets on another device than the one that leads to their source.
-        for device in ["all", "relay"] {
-            let filter = format!("/proc/sys/net/ipv4/conf/{device}/rp_filter");
-            fs::write(&filter, "0").map_err(|cause| format!("{filter}: {cause}"))?;
-        }
-        let relay = Relay::start(device, shape);
-        ip("link set dev relay up")?;
+        let relay = start_relay(shape)?;
         ip("route add default dev relay table 7")?;
         for (from, to) in links.iter().filter(|link| !self.cut.contains(link)) {
             ip(&format!("rule add iif member{from} to {} table 7", address(*to)))?;
         }
         Ok(relay)
     }
+}
+
+/// Moves the calling thread into a new namespace, in which all packets to and from these ports of 127.0.0.1
+/// take half of `round_trip`. Threads and processes that it starts afterwards are there, too. That needs root.
+///
+/// # Errors
+/// The machine has no namespaces, no TUN devices or no `ip`.
+pub fn delay_ports(ports: &[u16], round_trip: Duration) -> Result<Relay, String> {
+    new_namespace()?;
+    let relay = start_relay(Shape { delay: round_trip / 2, ..Shape::default() })?;
+    configure("relay/route_localnet", "1")?;
+    configure("relay/accept_local", "1")?;
+    ip("route add default dev relay src 127.0.0.1 table 7")?;
+    // The rule for local addresses comes first at the start, and would deliver all packets at once.
+    ip("rule add priority 2 table local")?;
+    ip("rule del priority 0")?;
+    for (port, end) in ports.iter().flat_map(|port| [(port, "sport"), (port, "dport")]) {
+        ip(&format!("rule add priority 1 iif lo ipproto tcp {end} {port} table 7"))?;
+    }
+    Ok(relay)
+}
+
+fn start_relay(shape: Shape) -> Result<Relay, String> {
+    let device = kernel::new_tun(c"relay").map_err(|cause| format!("/dev/net/tun: {cause}"))?;
+    // The relay returns packets on another device than the one that leads to their source.
+    configure("all/rp_filter", "0")?;
+    configure("relay/rp_filter", "0")?;
+    let relay = Relay::start(device, shape);
+    // A burst of one TCP window must fit into the device's queue.
+    ip("link set dev relay up txqueuelen 20000")?;
+    Ok(relay)
+}
+
+fn configure(setting: &str, value: &str) -> Result<(), String> {
+    let file = format!("/proc/sys/net/ipv4/conf/{setting}");
+    fs::write(&file, value).map_err(|cause| format!("{file}: {cause}"))
 }
 
 pub(crate) fn address(at: usize) -> Ipv4Addr {

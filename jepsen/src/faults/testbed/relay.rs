@@ -28,7 +28,7 @@ pub(crate) struct Shape {
 }
 
 /// Dropping it closes the device, and the router then forwards the packets directly.
-pub(crate) struct Relay {
+pub struct Relay {
     _alive: Arc<()>,
 }
 
