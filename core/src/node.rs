@@ -165,6 +165,8 @@ enum IndexWaiter {
     /// A write during a NOSPACE alarm. It waits for a read index, because the alarm may be cleared
     /// already (`node/space.rs`, law 4).
     Write(RequestId),
+    /// A request for the list of leases at a leader. It waits for the announced entries.
+    Leases(RequestId),
     /// The archive ([`Input::Confirm`]).
     Archive,
     /// A lease renewal or time-to-live request, from this member's client or forwarded by a peer.
@@ -443,17 +445,18 @@ impl Node {
         #[rustfmt::skip]
         let Node {
             applier, leases, checkpoints, unsaved, space, members, proposer, publication,
-            takeover, health,
+            takeover, health, reads,
             // `installed` updates these in a fixed order, because they depend on each other.
             raft: _, appends: _, repairs: _, machine: _, config: _, fencing: _,
             // These parts know only of clients, peers, the log and the time, which a snapshot does
             // not change.
-            requests: _, reads: _, replacements: _,
+            requests: _, replacements: _,
             leadership: _, auditor: _, replayed: _, tried_ahead: _, next_tick: _, last_turn: _,
             log_ageing: _, distances: _,
         } = self;
         applier.state_replaced(mark);
         leases.state_replaced();
+        reads.ask_again(at.index);
         checkpoints.restart(at);
         unsaved.state_replaced();
         space.state_is_durable();
@@ -578,6 +581,8 @@ impl Node {
                     (Err(refusal), _) => out.send(from, Message::LeaseAnswer(refusal)),
                 }
             }
+            // This member may have helped to elect another leader since it asked.
+            Message::LeaseAnswer(_) if self.raft.leader() != Some(from) => {}
             Message::LeaseAnswer(answer) => self.leases.take_peer_answer(answer),
             // A leader has refused a change that this member has forwarded.
             Message::ChangeRefused(ChangeRefused { sequence, incarnation, why }) => {

@@ -33,7 +33,7 @@
 //! far n1 40ms                the members measure this round trip between n1 and each peer
 //! mute [n1 ..]               the messages of these members are lost, and no others
 //! read n1                    a read index
-//! grant n1 ID TTL   revoke n1 ID   keepalive n1 ID   ttl n1 ID        leases
+//! grant n1 ID TTL   revoke n1 ID   keepalive n1 ID   ttl n1 ID   list n1     leases
 //! transfer n1                n1 is asked to hand over its leadership
 //! move n1 n2                 n1 is asked to hand it to n2
 //! cut n1 [n2]                cuts the link from n1 to n2, or all links of n1

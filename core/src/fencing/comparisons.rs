@@ -1,7 +1,7 @@
 //! Remembers which peers contradict this member's log, and exchanges summaries of logs with peers.
 //!
 //! Raft messages carry fingerprints of the sender's log (`fencing/proofs.rs`). But only the member
-//! with the later commit can check them, and followers do not talk to each other. So a member sends
+//! with the later commit can check them, and followers send each other none. So a member sends
 //! a summary of its log when it connects. It repeats the summary while it has no leader, and to a
 //! peer that contradicts it.
 //!

@@ -218,9 +218,7 @@ impl fmt::Display for Fact {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Fact::BecameRole { role, term } => write!(f, "became {role:?} at {term}"),
-            Fact::LeaderChanged { leader: Some(leader), term } => {
-                write!(f, "leader is {leader} at {term}")
-            }
+            Fact::LeaderChanged { leader: Some(id), term } => write!(f, "leader is {id} at {term}"),
             Fact::LeaderChanged { leader: None, term } => write!(f, "no leader at {term}"),
             Fact::Committed { index } => write!(f, "committed {index}"),
             Fact::Applied { at, revision, .. } => write!(f, "applied {at} → {revision}"),
@@ -249,10 +247,12 @@ impl fmt::Display for Fact {
             Fact::LeadershipOffered { to, term } => {
                 write!(f, "slow disk: offered leadership of {term} to {to}")
             }
-            Fact::HandsOverForDistance { to, near, far } => write!(
-                f,
-                "this leader needs {far:.1?} to reach a majority, and {to} needs {near:.1?}, so it hands over"
-            ),
+            Fact::HandsOverForDistance { to, near, far } => {
+                write!(
+                    f,
+                    "hands over to {to}, which needs {near:.1?} for a majority, and not {far:.1?}"
+                )
+            }
             Fact::ChosenAsNearer { .. } => f.write_str(NEARER),
             Fact::MembersChanged { at, change } => write!(f, "members changed at {at}: {change}"),
             Fact::ChangeRefused { change, reason } => write!(f, "refused to {change}: {reason}"),

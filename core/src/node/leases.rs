@@ -297,6 +297,7 @@ impl Leases {
             }
         }
         self.concluded_leases.append(&mut results.concluded_leases);
+        self.listed = None;
     }
 
     /// Takes the renewals whose awaited command was applied, or all if this member no longer leads.

@@ -382,6 +382,7 @@ impl Node {
                     self.requests.answer(id, Ok(self.response(Body::ReadIndex)));
                 }
                 IndexWaiter::Write(id) => self.space.decidable.push(id),
+                IndexWaiter::Leases(id) => self.list_leases(id),
                 IndexWaiter::Archive => out.is_confirmed = true,
                 IndexWaiter::Lease(lease) => work.push(lease),
             }

@@ -21,7 +21,7 @@
 //!
 //! Price: a read waits for the announced entries, and so for a follower's flush. That is why a leader
 //! announces only while both followers work, and flush faster than the round trip
-//! (`node/leadership/distances.rs`).
+//! (`node/leadership/distances.rs`). It announces no entry that one of them has not been sent.
 //!
 //! Worked example: n1 sends 7@2, flushes it, and announces it. n2 flushes 7@2, commits it, and answers its
 //! client. That client now reads at n1, whose commit index is still 6. The read gets the index 7, and waits
@@ -47,18 +47,20 @@ impl Raft {
         if sent.term == self.term() { sent.index } else { Index(0) }
     }
 
-    /// Announces the end of the durable log, if it is new and both followers gain by it.
+    /// Announces the last durable entry that both followers were sent, if it is new and they gain by it.
     pub(crate) fn announce(&mut self, gains: impl Fn(MemberId) -> bool) -> Vec<RaftMessage> {
-        let durable = self.raw.persisted();
-        if durable <= self.commit().max(self.announced()) {
+        let (durable, known) = (self.raw.persisted(), self.commit().max(self.announced()));
+        if durable <= known {
             return Vec::new();
         }
         let is_fit = |follower: &MemberId| self.works(*follower) && gains(*follower);
         let Some(followers) = self.two_followers().filter(|both| both.iter().all(is_fit)) else {
             return Vec::new();
         };
-        let (own, term, log) = (self.raw.id(), self.term(), self.raw.position(durable));
-        if log.term != term {
+        let [one, other] = followers.map(|follower| self.raw.streamed(follower));
+        let (own, term, log) =
+            (self.raw.id(), self.term(), self.raw.position(durable.min(one).min(other)));
+        if log.term != term || log.index <= known {
             return Vec::new();
         }
         self.announcements.sent = log;
@@ -82,11 +84,11 @@ impl Raft {
         let index = index.min(self.raw.persisted());
         let is_due = index > self.commit() && term == self.term() && self.may(Duty::TakePart);
         if is_due && self.has_entry(Position { term, index }) {
-            self.raw.commit_to(index);
+            self.raw.commit_ahead(index);
         }
     }
 
-    /// Drops what a restarted peer has announced. After a rollback, it could lead in the same term again.
+    /// Called when a peer has restarted. After a rollback, it could lead in the same term again.
     pub(super) fn forget_announcement(&mut self) {
         self.announcements.received = Position::default();
     }

@@ -13,7 +13,8 @@
 //!
 //! A follower also commits announced entries without the leader's knowledge (`raft/announcements.rs`). If
 //! it restarts without one that the leader has not committed, the leader names that entry, too. Most likely
-//! the member never had it. So the leader sends the entries first, and nobody reports a loss.
+//! the member never had it. So the leader sends the entries first. They count as lost only if the member
+//! loses its leader, or restarts again, before they have arrived.
 //!
 //! For this comparison, two members that connect tell each other the end of their durable logs.
 //!

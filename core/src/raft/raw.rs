@@ -16,7 +16,7 @@
 //! | `msgs` | `raw/commit_notices.rs` | The crate answers an append that only brings a new commit index. |
 //! | `read_only`, `read_states` and `msgs` | `raw/read_indexes.rs` | The crate confirms each read by heartbeats, and takes a read index for committed. |
 //! | the entries of `raft_log` | `append` | A repair gets entries from members that do not lead. |
-//! | `raft_log.committed` | `commit_to` | A repair learns from the same members what is committed. A follower commits announced entries. |
+//! | `raft_log.committed` | `commit_to`, `commit_ahead` | A repair learns from the same members what is committed. A follower commits announced entries. |
 //!
 //! | reads | reason |
 //! |---|---|
@@ -24,7 +24,7 @@
 //! | `randomized_election_timeout`, `election_elapsed` | They show that the crate has drawn a timeout, and that the next tick begins an election. |
 //! | `pending_conf_index`, `lead_transferee` | The crate discards a membership change during another one, and any proposal during a handover. |
 //! | the voters and learners of `prs` | `RawNode::status` has them only on a leader. |
-//! | `matched`, `state` and `recent_active` of a peer | They decide who leads next, and whether a learner has caught up. |
+//! | `matched`, `next_idx`, `state` and `recent_active` of a peer | They decide who leads next, what is announced, and whether a learner has caught up. |
 //! | the entries and terms of `raft_log` | [`Log`] gets new entries only with the next `Ready`. |
 //! | `committed`, `persisted` and `applied` of `raft_log` | The crate panics if a candidate wins with a log that is not durable. Repairs and membership changes wait for these indexes. |
 //!
@@ -49,7 +49,8 @@ mod window;
 /// only [`Raw::resume`] ends the pause.
 const PAUSED: u64 = u64::MAX;
 
-pub(super) struct Raw(RawNode<Log>);
+/// The crate, and the commit index that the leader has told, while this member has committed more.
+pub(super) struct Raw(RawNode<Log>, Option<u64>);
 
 /// What a leader knows of a member's log.
 #[derive(Clone, Copy)]
@@ -61,7 +62,8 @@ pub(super) struct Progress {
 /// Calls of the crate's documented interface.
 impl Raw {
     pub(super) fn new(config: &Config, log: Log) -> raft::Result<Raw> {
-        RawNode::new(config, log, &slog::Logger::root(slog::Discard, slog::o!())).map(Raw)
+        RawNode::new(config, log, &slog::Logger::root(slog::Discard, slog::o!()))
+            .map(|node| Raw(node, None))
     }
 
     pub(super) fn tick(&mut self) {
@@ -302,6 +304,13 @@ impl Raw {
         let is_paused = progress.pending_snapshot == PAUSED;
         let state = if is_paused { ProgressState::Probe } else { progress.state };
         Some(Progress { matched: Index(progress.matched), state })
+    }
+
+    /// The last entry that was sent to a peer that takes a stream of entries, or 0.
+    pub(super) fn streamed(&self, peer: MemberId) -> Index {
+        let progress =
+            self.0.raft.prs().get(peer.0).filter(|it| it.state == ProgressState::Replicate);
+        Index(progress.map_or(0, |it| it.next_idx - 1))
     }
 
     pub(crate) fn active_members(&self) -> impl Iterator<Item = MemberId> {

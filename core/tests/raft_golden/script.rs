@@ -35,7 +35,7 @@ impl Script {
         match *name {
             "cluster" => self.world = Some(cluster(rest)?),
             "put" | "read" | "grant" | "keepalive" | "ttl" | "transfer" | "del" | "compact"
-            | "raise" | "clear" | "revoke" | "move" => self.request(name, rest)?,
+            | "raise" | "clear" | "revoke" | "move" | "list" => self.request(name, rest)?,
             "add" | "promote" | "update" | "remove" => self.change(name, rest)?,
             "caught-up" | "differs" | "unreadable" | "leases" => self.takeover(name, rest)?,
             "join" | "force" => self.join(name, rest)?,
@@ -134,6 +134,7 @@ impl Script {
         let asks = match name {
             "put" => rest.iter().map(|pair| put(pair)).collect::<Result<Vec<Ask>, String>>()?,
             "read" => vec![Ask::ReadIndex],
+            "list" => vec![Ask::LeasesByTimeLeft],
             "move" => vec![Ask::MoveLeader { to: member(rest.first())? }],
             "del" => {
                 let key = rest.first().ok_or("which key?")?.to_string();

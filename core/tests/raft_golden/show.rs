@@ -95,6 +95,7 @@ pub(crate) fn answer(result: &Result<Response, Rejection>) -> String {
             Body::LeaseTimeToLive { ttl, granted, applied } => {
                 format!("ok, {ttl}s of {granted}s left when {applied} was applied")
             }
+            Body::LeasesByTimeLeft(Some(ref leases)) => format!("ok, {} leases", leases.len()),
             Body::MemberAdd { ref members, .. } | Body::Members(ref members) => {
                 format!("ok, {}", membership(members))
             }

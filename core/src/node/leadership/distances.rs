@@ -41,6 +41,8 @@ pub(in crate::node) struct Distances {
 pub(super) struct Peer {
     /// The round trips that are or may become the least one, with their ends. Both rise.
     samples: VecDeque<(Instant, Duration)>,
+    /// The least round trip on this connection.
+    pub least_ever: Option<Duration>,
     pub flush: Duration,
     pub to_majority: Option<Duration>,
 }
@@ -50,9 +52,10 @@ impl Peer {
         while self.samples.pop_back_if(|(_, later)| *later >= round_trip).is_some() {}
         while self.samples.pop_front_if(|(at, _)| now.since(*at) > PERIOD).is_some() {}
         self.samples.push_back((now, round_trip));
+        self.least_ever = Some(self.least_ever.map_or(round_trip, |least| least.min(round_trip)));
     }
 
-    fn round_trip(&self) -> Option<Duration> {
+    pub(super) fn round_trip(&self) -> Option<Duration> {
         self.samples.front().map(|(_, least)| *least)
     }
 }
@@ -74,10 +77,14 @@ impl Distances {
     }
 
     /// The round trip to the farthest voter of the nearest majority that works.
-    pub(super) fn to_majority(&self, raft: &Raft) -> Option<Duration> {
+    pub(super) fn to_majority(
+        &self,
+        raft: &Raft,
+        round_trip: fn(&Peer) -> Option<Duration>,
+    ) -> Option<Duration> {
         let voters = raft.voters();
         let healthy = voters.iter().filter(|voter| raft.trouble(**voter).is_none());
-        let mut trips: Vec<_> = healthy.filter_map(|id| self.peer(*id)?.round_trip()).collect();
+        let mut trips: Vec<_> = healthy.filter_map(|id| round_trip(self.peer(*id)?)).collect();
         trips.sort_unstable();
         trips.get((voters.len() / 2).checked_sub(1)?).copied()
     }
@@ -124,8 +131,10 @@ impl Node {
         match note {
             DistanceNote::Ask { sent } if self.may(Duty::SaveRoundTrips) => {
                 let flush = self.appends.flush_time(now);
-                let to_majority =
-                    self.distances.to_majority(&self.raft).filter(|_| self.would_lead());
+                let to_majority = self
+                    .distances
+                    .to_majority(&self.raft, Peer::round_trip)
+                    .filter(|_| self.would_lead());
                 out.send(
                     from,
                     Message::Distance(DistanceNote::Answer { sent, flush, to_majority }),

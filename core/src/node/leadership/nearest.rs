@@ -8,8 +8,8 @@
 //!     by more than [`GAIN_LEAST`]. That must last for a whole [`PERIOD`] of this leadership.
 //!  2. The voter must work, and its flush must not use up the gain.
 //!  3. A member that leads because of an operator or a slow disk stays for [`STAY`].
-//!  4. The leader's own traffic can delay all its questions. So it hands over only if it has asked once in
-//!     that period while it was sending little.
+//!  4. The leader's own traffic can delay all its questions. If it has sent much during each of them, it
+//!     takes the least round trips since its connections began.
 //!
 //! Worked example: n1 and n2 are 1 ms apart, and n3 is 40 ms from both. n3 wins an election. Half a minute
 //! later it hands over to n1.
@@ -17,7 +17,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::distances::{Distances, PERIOD};
+use super::distances::{Distances, PERIOD, Peer};
 use crate::api::status::Role;
 use crate::id::MemberId;
 use crate::raft::duties::Duty;
@@ -57,9 +57,14 @@ impl Nearest {
     ) -> Option<(MemberId, Duration, Duration)> {
         let (now, before) = (node.now, std::mem::take(&mut self.nearer));
         let may_move = node.limits.leader_near_majority && raft.may(Duty::SaveRoundTrips);
-        let far = distances.to_majority(raft).filter(|_| may_move && node.role == Role::Leader)?;
         let was_quiet = self.quiet_at.is_some_and(|at| now.since(at) < PERIOD);
-        self.quiet_at = is_quiet(raft).then_some(now).or(self.quiet_at);
+        let round_trip = if was_quiet { Peer::round_trip } else { |it: &Peer| it.least_ever };
+        let far = distances
+            .to_majority(raft, round_trip)
+            .filter(|_| may_move && node.role == Role::Leader)?;
+        let is_quiet =
+            raft.log().bytes_from(raft.commit().next()).is_some_and(|it| it < QUIET_BYTES);
+        self.quiet_at = is_quiet.then_some(now).or(self.quiet_at);
         let mut ripe = Vec::new();
         for voter in raft.voters() {
             let Some(peer) = distances.peer(voter) else { continue };
@@ -71,15 +76,15 @@ impl Nearest {
                 ripe.push((near, voter));
             }
         }
-        let is_free = now >= self.stays_until && !raft.is_handing_over() && !raft.change_pending();
-        let (near, heir) = ripe.into_iter().min().filter(|_| is_free && was_quiet)?;
+        let is_free = |_: &_| now >= self.stays_until && !is_busy(raft);
+        let (near, heir) = ripe.into_iter().min().filter(is_free)?;
         self.stays_until = now + RETRY;
         Some((heir, near, far))
     }
 }
 
-fn is_quiet(raft: &Raft) -> bool {
+/// Whether a hand-over would interrupt another one, a membership change, or the transfer of a snapshot.
+fn is_busy(raft: &Raft) -> bool {
     let mut members = raft.voters().into_iter().chain(raft.learners());
-    raft.log().bytes_from(raft.commit().next()).is_some_and(|bytes| bytes < QUIET_BYTES)
-        && !members.any(|member| raft.needs_snapshot(member))
+    raft.is_handing_over() || raft.change_pending() || members.any(|it| raft.needs_snapshot(it))
 }

@@ -44,11 +44,12 @@ impl Node {
             Ask::LeaseTimeToLive { id: lease } => {
                 self.ask_lease(now, id, LeaseQuestion { lease, renew: false });
             }
-            Ask::LeasesByTimeLeft => {
-                let list = self.leases.list();
-                let response = self.response(Body::LeasesByTimeLeft(list));
-                self.requests.answer(id, Ok(response));
-            }
+            Ask::LeasesByTimeLeft => match self.raft.announced() {
+                index if index > self.applier.published().applied.index => {
+                    self.reads.join_at(index, IndexWaiter::Leases(id));
+                }
+                _ => self.list_leases(id),
+            },
             Ask::TransferLeadership | Ask::MoveLeader { .. } => {
                 self.hand_over(now, &ask);
                 // The answer does not depend on the state, so its header has revision 0.
@@ -72,6 +73,12 @@ impl Node {
             self.requests.answer(id, Err(Rejection::TooManyRequests));
         }
         has_room
+    }
+
+    pub(in crate::node) fn list_leases(&mut self, id: RequestId) {
+        let list = self.leases.list();
+        let response = self.response(Body::LeasesByTimeLeft(list));
+        self.requests.answer(id, Ok(response));
     }
 
     fn ask_lease(&mut self, now: Instant, id: RequestId, question: LeaseQuestion) {
@@ -247,7 +254,9 @@ impl Node {
         self.unsaved.held.drop_late(requests);
         self.space.drop_late(requests);
         self.reads.retain(|reader| match reader {
-            IndexWaiter::Request(id) | IndexWaiter::Write(id) => requests.is_open(id.sequence),
+            IndexWaiter::Request(id) | IndexWaiter::Write(id) | IndexWaiter::Leases(id) => {
+                requests.is_open(id.sequence)
+            }
             IndexWaiter::Archive => true,
             IndexWaiter::Lease(work) => work.deadline > now,
         });

@@ -155,7 +155,7 @@ impl World {
         }
         let work = self.reads.take_ready(Index(0)).into_iter().filter_map(|reader| match reader {
             IndexWaiter::Lease(work) => Some(work),
-            IndexWaiter::Request(_) | IndexWaiter::Write(_) | IndexWaiter::Archive => None,
+            _ => None,
         });
         self.answer(work.collect(), node, out);
     }

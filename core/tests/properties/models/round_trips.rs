@@ -54,10 +54,11 @@ struct Budget {
     may_elect: bool,
 }
 
-const READ: Budget =
-    Budget { steps: 4, call: Some(Call::Read), may_crash: false, may_elect: false };
+const READ: Budget = Budget { steps: 4, call: Some(Call::Read), may_crash: true, may_elect: true };
 const RENEW: Budget = Budget { call: Some(Call::Renew(LEASE)), ..READ };
-const FAIL: Budget = Budget { steps: 3, call: None, may_crash: true, may_elect: true };
+const FAIL: Budget = Budget { steps: 4, call: None, may_crash: true, may_elect: true };
+
+const CALM: Budget = Budget { steps: 6, call: None, may_crash: false, may_elect: false };
 
 const CASES: [Case; 14] = {
     use Flaw::*;
@@ -75,7 +76,7 @@ const CASES: [Case; 14] = {
         case(
             "sent",
             |it| it.forward(Call::Put),
-            Budget { steps: 4, ..FAIL },
+            Budget { steps: 5, ..FAIL },
             commits,
             &[(508, UnsafeCommit)],
         ),
@@ -92,21 +93,21 @@ const CASES: [Case; 14] = {
         case(
             "bystander",
             revoked,
-            Budget { call: Some(Call::Renew(BYSTANDER)), ..READ },
+            Budget { call: Some(Call::Renew(BYSTANDER)), ..CALM },
             commits,
             &[(507, NeedlessWait)],
         ),
         case("only announced", only_announced, FAIL, None, &[(505, UnsafeCommit)]),
-        case(
-            "copied",
-            copied,
-            Budget { may_crash: false, may_elect: false, ..FAIL },
-            commits,
-            &[(509, UnsafeCommit)],
-        ),
+        case("copied", copied, CALM, commits, &[(509, UnsafeCommit)]),
         case("late request", late_request, READ, confirms, &[(500, StaleAnswer)]),
         case("new leader", new_leader, READ, None, &[(501, StaleAnswer)]),
-        case("learner", learner, READ, None, &[(510, WrongAnnouncement), (512, StaleAnswer)]),
+        case(
+            "learner",
+            learner,
+            Budget { call: READ.call, ..CALM },
+            None,
+            &[(510, WrongAnnouncement), (512, StaleAnswer)],
+        ),
         case("change", change, FAIL, None, &[(511, WrongAnnouncement)]),
         case("inherited change", inherited_change, READ, None, &[(511, WrongAnnouncement)]),
         case("slow follower", slow_follower, READ, confirms, &[(504, WrongAnnouncement)]),

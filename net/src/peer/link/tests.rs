@@ -225,9 +225,19 @@ fn a_peer_before_the_last_release_is_refused_with_the_way_to_upgrade() {
 #[test]
 fn a_peer_gets_nothing_that_its_protocol_lacks() {
     let note = Message::Health(HealthNote::SavesVote { term: Term(1), candidate: MemberId(1) });
-    for (newest, taken) in [(11, Err(SendError::TooOld)), (12, Ok(()))] {
-        let (mut acceptor, _) = accepting(newest);
-        assert_eq!(acceptor.send(&note), taken, "protocol {newest}");
-        assert_eq!(acceptor.send(&ask(1)), Ok(()));
+    let named = LeaseAsk { number: 1, id: LeaseId(5), renew: true, term: Term(1) };
+    let durable = RaftMessage::new(RaftKind::Durable, MemberId(2), MemberId(1), Term(1));
+    let stay = Message::Distance(holdfast_core::message::DistanceNote::Stay);
+    for (since, message) in [
+        (11, ask(1)),
+        (12, note),
+        (13, Message::LeaseAsk(named)),
+        (13, Message::Raft(durable)),
+        (13, stay),
+    ] {
+        for newest in 11..=13 {
+            let taken = if newest < since { Err(SendError::TooOld) } else { Ok(()) };
+            assert_eq!(accepting(newest).0.send(&message), taken, "protocol {newest}: {message:?}");
+        }
     }
 }

@@ -22,7 +22,7 @@ use holdfast_core::api::request::Op;
 use holdfast_core::entry::{Entry, EntryKind, codec};
 use holdfast_core::id::{Index, MemberId};
 use holdfast_core::message::repair::Repair;
-use holdfast_core::message::{Message, RaftKind, SpaceNote, Transfer};
+use holdfast_core::message::{DistanceNote, Message, RaftKind, SpaceNote, Transfer};
 use holdfast_core::node::Node;
 use holdfast_core::time::Instant;
 use holdfast_storage::disk::Disk;
@@ -129,6 +129,8 @@ fn is_open(message: &Message) -> bool {
         // The core checks the sender itself: reports and requests must come from members, answers
         // from the leader.
         Message::Health(_) => true,
+        // Each connection begins with a measurement, also one to a member that has just joined.
+        Message::Distance(DistanceNote::Ask { .. } | DistanceNote::Answer { .. }) => true,
         Message::Repair(Repair::AskEntries { .. }) | Message::Summary(_) => true,
         // The entries that add the sender may be among those that this member has lost.
         Message::Repair(Repair::Entries { .. } | Repair::IsCopy { .. })
@@ -142,7 +144,7 @@ fn is_open(message: &Message) -> bool {
             Repair::AskRecords { .. } | Repair::Records { .. } | Repair::AskState { .. },
         )
         | Message::Transfer(Transfer::Have { .. })
-        | Message::Distance(_)
+        | Message::Distance(DistanceNote::Stay | DistanceNote::Nearer)
         | Message::LeaseAsk(_)
         | Message::LeaseAnswer(_)
         | Message::ChangeRefused(_)
@@ -159,8 +161,8 @@ mod tests {
     use holdfast_core::id::{Incarnation, LeaseId, RevSub, Revision, Term};
     use holdfast_core::message::repair::{Fragment, LogAnswer, RecordsAnswer};
     use holdfast_core::message::{
-        ChangeRefused, DistanceNote, HashAnswer, HashAsk, HashOutcome, HealthNote, LeaseAnswer,
-        LeaseAsk, LeaseOutcome, RaftMessage,
+        ChangeRefused, HashAnswer, HashAsk, HashOutcome, HealthNote, LeaseAnswer, LeaseAsk,
+        LeaseOutcome, RaftMessage,
     };
     use holdfast_net::peer::frame::Kind;
 

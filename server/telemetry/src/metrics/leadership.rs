@@ -156,14 +156,18 @@ mod tests {
     fn a_new_leader_counts_the_reason_for_its_election() {
         let asked = [role(Role::PreCandidate, 1), role(Role::Candidate, 2), role(Role::Leader, 2)];
         let election = [role(Role::Candidate, 2), role(Role::Leader, 2)];
+        let chosen = |term| [&[Fact::ChosenAsNearer { term: Term(term) }], &election[..]].concat();
+        let (chosen_now, chosen_before) = (chosen(1), chosen(0));
         let alone = [role(Role::Leader, 1)];
-        let cases: [(&str, Option<u64>, bool, &[Fact]); 6] = [
+        let cases: [(&str, Option<u64>, bool, &[Fact]); 8] = [
             ("start", None, true, &asked),
             ("start", None, true, &alone),
             ("leader_silent", Some(2), true, &asked),
             ("leader_disconnected", Some(2), false, &asked),
             ("majority_lost", Some(1), true, &asked),
             ("handed_over", Some(2), true, &election),
+            ("nearer_to_majority", Some(2), true, &chosen_now),
+            ("handed_over", Some(2), true, &chosen_before),
         ];
         for (reason, before, connected, facts) in cases {
             let leadership = Leadership::default();

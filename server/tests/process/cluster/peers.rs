@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use holdfast_core::fencing::marker::History;
 use holdfast_core::fencing::standing::Standing;
-use holdfast_core::id::{ClusterId, Index, LeaseId, MemberId, RevSub, Revision};
+use holdfast_core::id::{ClusterId, Index, LeaseId, MemberId, RevSub, Revision, Term};
 use holdfast_core::message::repair::Repair;
 use holdfast_core::message::{LeaseAsk, Message, PeerHello};
 use holdfast_jepsen::harness::Authority;
