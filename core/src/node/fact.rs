@@ -200,6 +200,8 @@ pub enum Fact {
     Resolved(Finding),
 }
 
+const PARTED: &str = "the data differ from";
+
 const LOST_ENTRIES: &str = "has lost entries that it had acknowledged: its log ends at";
 
 const OLDER_COPY: &str = "that it had acknowledged: its disk is an older copy of itself, or loses \
@@ -230,9 +232,7 @@ impl fmt::Display for Fact {
             Fact::AlarmCleared { member, kind, at } => {
                 write!(f, "alarm {} of {member} cleared at {at}", kind.name())
             }
-            Fact::Parted { from, at } => {
-                write!(f, "the data differ from {from}'s since entry {at}")
-            }
+            Fact::Parted { from, at } => write!(f, "{PARTED} {from}'s since entry {at}"),
             Fact::HashAsked { by, ask } => write!(f, "{by} asks for the hash at {}", ask.revision),
             Fact::HashTold { by, answer } => write!(f, "{by} tells its hash: {:?}", answer.outcome),
             Fact::Compacted { revision, before } => {
@@ -248,10 +248,7 @@ impl fmt::Display for Fact {
                 write!(f, "slow disk: offered leadership of {term} to {to}")
             }
             Fact::HandsOverForDistance { to, near, far } => {
-                write!(
-                    f,
-                    "hands over to {to}, which needs {near:.1?} for a majority, and not {far:.1?}"
-                )
+                write!(f, "hands over to {to}: a majority is {near:.1?} away, and not {far:.1?}")
             }
             Fact::ChosenAsNearer { .. } => f.write_str(NEARER),
             Fact::MembersChanged { at, change } => write!(f, "members changed at {at}: {change}"),
