@@ -411,9 +411,9 @@ pub(crate) const MUTANTS: [Mutant; 181] = [
     // A follower answers a put, is rolled back, and elects a member without the put.
     row(Bug::AnnouncedEntriesUnprotected, "R15", 38, "a leader does not remind a restarted follower of announced entries"),
     // A learner is added to three far voters.
-    row(Bug::AnnouncesToLearners, "R14", 0, "a leader announces entries to learners"),
+    row(Bug::AnnouncesToLearners, "R14", 27, "a leader announces entries to learners"),
     // The members of a far cluster are changed.
-    row(Bug::AnnouncesAcrossChange, "R14", 0, "a leader announces entries while a membership change is pending"),
+    row(Bug::AnnouncesAcrossChange, "R14", 1, "a leader announces entries while a membership change is pending"),
     // A deposed leader is cut off with one of its four followers.
     row(Bug::AnyFollowerConfirms, "R15", 56, "the request of any member confirms the leader"),
 ];

@@ -87,6 +87,12 @@ impl Far<'_> {
         within(1.2, self.wait_for(call)?, "a write at a follower")
     }
 
+    /// Gives the open calls time for a wrong answer, and then lets acknowledgements pass again.
+    fn let_leader_notice(&mut self) {
+        self.it.run_for(SECOND / 2);
+        self.it.world.cluster.undo_cuts(&[(self.followers[0], self.leader)]);
+    }
+
     /// Requires that all these reads end with the key.
     fn must_show_key(&mut self, reads: &[Call]) -> Verdict {
         reads.iter().try_for_each(|read| self.wait_for(*read).map(drop))?;
@@ -130,6 +136,7 @@ impl Far<'_> {
         self.answer_unnoticed(put(KEY))?;
         self.it.run_for(pause);
         let reads = [self.leader, self.followers[1]].map(|member| self.call(member, get(KEY)));
+        self.let_leader_notice();
         self.must_show_key(&reads)
     }
 
@@ -141,6 +148,7 @@ impl Far<'_> {
             let took = self.complete(member, Query::LeaseKeepAlive { id: BYSTANDER })?;
             within(1.2, took, "the renewal of another lease")?;
         }
+        self.let_leader_notice();
         for renewal in renewals {
             self.wait_for(renewal)?;
             let body = self.answer(renewal).map(|answer| &answer.body);
@@ -225,9 +233,10 @@ impl Far<'_> {
         self.it.world.cluster.cut(&followers.map(|follower| (leader, follower)));
         self.wait_for(call)?;
         self.it.cut_off(leader);
+        self.set_flushes(&followers, ROUND_TRIP);
         self.give_up_leader(&followers);
         let mut reads = Vec::new();
-        for _ in 0..100 {
+        for _ in 0..200 {
             reads.extend(followers.map(|follower| self.call(follower, get(KEY))));
             self.it.run_for(MILLISECOND * 4);
         }
