@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use holdfast_jepsen::harness::mock_s3;
 use holdfast_net::call::Method;
@@ -12,18 +12,17 @@ use holdfast_net::call::Method;
 use crate::deaf::Deaf;
 use crate::world::{Cluster, Running, ctl};
 
-/// Waits until a lock's lease has been renewed three times through other members. One renewal would
-/// prove nothing, because a new leader resets every lease to its full TTL.
-fn is_renewed_elsewhere(cluster: &Cluster, key: &str) {
+/// Waits until a lock's lease has outlived twice its TTL. A shorter time would prove nothing, because a
+/// new leader resets every lease to its full TTL.
+fn is_renewed_elsewhere(cluster: &Cluster, key: &str, ttl: Duration) {
     let lease = key.rsplit('/').next().expect("a key ends with its lease").to_owned();
-    let (mut left, mut renewals) = (0, 0);
-    while renewals < 3 {
+    let begun = Instant::now();
+    while begun.elapsed() < ttl * 2 {
         let told = cluster.ctl(&["lease", "timetolive", &lease, "-w", "fields"], "");
         let ttl = told.text().lines().find_map(|line| line.strip_prefix("\"TTL\" : "));
         let ttl: i64 = ttl.and_then(|ttl| ttl.parse().ok()).unwrap_or_else(|| panic!("{told:?}"));
         assert!(ttl > 0, "the lease of {key} has expired: {told:?}");
-        renewals += usize::from(ttl > left);
-        left = ttl;
+        std::thread::sleep(Duration::from_millis(500));
     }
 }
 
@@ -56,7 +55,7 @@ fn a_lock_survives_the_loss_of_the_member_that_its_holder_uses() {
     let key = held.strip_prefix("held ").expect("the first line");
     let mut rival = cluster.start_ctl(0, &["lock", "door", "cat", done_path]);
     cluster.kill(0);
-    is_renewed_elsewhere(&cluster, key);
+    is_renewed_elsewhere(&cluster, key, Duration::from_secs(5));
     // The second command shows this file, so it must not run before the first one has ended.
     std::fs::write(&done, "mine\n").expect("the folder of this test");
     assert_eq!(holder.line(), "done");
