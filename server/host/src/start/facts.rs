@@ -61,9 +61,7 @@ pub(super) fn log(own: Own, fact: &Fact) {
         Fact::DamageLeft { .. } => debug!("{fact}"),
         Fact::Scrubbed { bytes } => info!(bytes, "the scrubber has read all files"),
         Fact::LeaseExpired { id } => debug!(lease_id = id.0, "lease expired"),
-        Fact::HashAsked { .. } | Fact::HashTold { .. } | Fact::Compacted { .. } => {
-            debug!("{fact}");
-        }
+        Fact::HashAsked { .. } | Fact::HashTold { .. } | Fact::Compacted { .. } => debug!("{fact}"),
         Fact::Raised { revision, before } => info!(
             from = before.0,
             to = revision.0,

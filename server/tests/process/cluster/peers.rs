@@ -68,9 +68,13 @@ async fn a_process_that_is_no_member_gets_neither_records_nor_entries() {
         asking.send(&question).expect("the link is open");
     }
     out.write_all(&asking.take_output()).expect("the member reads");
-    // A `Summary` leaks no data: it has only log positions, and hashes of the log up to them.
+    // A `Summary` leaks no data: it has only log positions, and hashes of the log up to them. A question
+    // about the distance has only a time.
     let is_answer = |event: &LinkEvent| {
-        !matches!(event, LinkEvent::Alive | LinkEvent::Message(Message::Summary(_)))
+        !matches!(
+            event,
+            LinkEvent::Alive | LinkEvent::Message(Message::Summary(_) | Message::Distance(_))
+        )
     };
     match wait(&mut hearing, &mut back, |event| Some(event).filter(is_answer)) {
         LinkEvent::Message(Message::Repair(Repair::Entries { answer, .. })) => {

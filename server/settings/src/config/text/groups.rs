@@ -11,7 +11,7 @@ pub(super) const GROUPS: &[(&str, &str)] = &[
     ("Addresses", "listen- advertise- initial-advertise- socket-"),
     (
         "Cluster",
-        "initial- await- strict- max-learners auto-replace accept- heartbeat- election- force-",
+        "initial- await- strict- max-learners auto-replace accept- heartbeat- election- force- leader-",
     ),
     ("Discovery", "discovery-"),
     ("TLS with clients", "cert-file key-file client- trusted- auto-tls"),
