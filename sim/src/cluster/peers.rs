@@ -7,7 +7,7 @@ use holdfast_core::api::membership::PeerRefusal;
 use holdfast_core::fencing::standing::Introduction;
 use holdfast_core::id::MemberId;
 use holdfast_core::message::repair::Repair;
-use holdfast_core::message::{Message, PeerHello, RaftKind, RaftMessage, Transfer};
+use holdfast_core::message::{DistanceNote, Message, PeerHello, RaftKind, RaftMessage, Transfer};
 use holdfast_core::node::input::Input;
 use holdfast_member::driver::DriverInput;
 use holdfast_net::peer::codec;
@@ -273,7 +273,7 @@ impl Cluster {
         }
         // A new member cannot tell yet that a peer was wiped. Neither can a learner that replays
         // the log from before that peer's removal. It is harmless if they accept the peer's summary
-        // of an empty log.
+        // of an empty log, or measure their round trip to it.
         let is_successor = || {
             cx.model().removed().contains(&member_id(from))
                 && cx.model().members().get(&member_id(to)).is_some_and(|it| it.is_learner)
@@ -283,6 +283,9 @@ impl Cluster {
                 answer.tail.index.0 == 0 && process.driver.node().durable_last().index.0 == 0
             }
             Message::Summary(summary) => summary.last.0 == 0 && (was_empty || is_successor()),
+            Message::Distance(DistanceNote::Ask { .. } | DistanceNote::Answer { .. }) => {
+                was_empty || is_successor()
+            }
             _ => false,
         };
         if self.members[from].wiped && !is_harmless {
