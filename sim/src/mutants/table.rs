@@ -11,7 +11,7 @@ use super::Mutant;
 pub(crate) const MUTANTS: [Mutant; 181] = [
     // A follower acknowledges an entry and loses its power. Then a leader without the entry is
     // elected.
-    row(Bug::MessagesBeforeFlush, "R7", 105_000_000_000_897, "messages are sent before the log is flushed"),
+    row(Bug::MessagesBeforeFlush, "R7", 974, "messages are sent before the log is flushed"),
     // A member restarts in an earlier term than that of its last message. In one of several hundred
     // seeds, a term also has two leaders (R1).
     row(Bug::VoteNotPersisted, "R3", 15, "term and vote are not saved"),
@@ -30,7 +30,7 @@ pub(crate) const MUTANTS: [Mutant; 181] = [
     // A follower answers from a state that is older than acknowledged writes.
     row(Bug::ReadBeforeApplied, "K1", 5_000_000_000_000, "a read is answered before its read index is applied"),
     // After a lost transfer, the follower stays behind for ever.
-    row(Bug::SnapshotFateNotReported, "V3", 2_000_000_000_328, "Raft is not told how a snapshot transfer ended"),
+    row(Bug::SnapshotFateNotReported, "V3", 5_000_000_000_328, "Raft is not told how a snapshot transfer ended"),
     // The member becomes a candidate, and the crate `raft` panics. Followers on slow disks are cut
     // off again while they install a snapshot.
     row(Bug::TicksWhileInstalling, "P0", 3_000_000_000_116, "a member handles ticks and messages while it installs a snapshot"),
@@ -58,7 +58,7 @@ pub(crate) const MUTANTS: [Mutant; 181] = [
     // A batch of several sectors that was only partly written counts as whole.
     row(Bug::LogChecksumsIgnored, "R2", 3_000_000_000_262, "the checksums of the log are not checked"),
     // After a restart, entries come back that a new leader had replaced.
-    row(Bug::ConflictNotCut, "R2", 7_000_000_000_051, "a conflicting append does not cut the log"),
+    row(Bug::ConflictNotCut, "R2", 10_000_000_000_051, "a conflicting append does not cut the log"),
     // A crash between the purge and the checkpoint leaves a gap between the old checkpoint and the log.
     row(Bug::LogPurgedTooEarly, "R6", 11, "the log is purged before the checkpoint is durable"),
     // A checkpoint or a long read finds other keys in the page. Pages are freed by epochs, so there are no
@@ -77,7 +77,7 @@ pub(crate) const MUTANTS: [Mutant; 181] = [
     row(Bug::RevisionPerOperation, "K1", 3, "each operation of a transaction gets a revision of its own"),
     // Compactions handle one record per turn, and members crash between these turns. It imitates
     // <https://github.com/etcd-io/etcd/issues/17780>.
-    row(Bug::CompactionCrashTakesRevisionBack, "K1", 72_000_000_000_616, "a crash during a compaction takes the newest revision back"),
+    row(Bug::CompactionCrashTakesRevisionBack, "K1", 75_000_000_000_616, "a crash during a compaction takes the newest revision back"),
     // Watchers start exactly at the compacted revision, where the deletion is. It imitates
     // <https://github.com/etcd-io/etcd/issues/18089>.
     row(Bug::LastTombstoneDropped, "W3", 8_000_000_000_027, "a watch misses the deletion of a key whose row was compacted"),
@@ -115,13 +115,13 @@ pub(crate) const MUTANTS: [Mutant; 181] = [
     row(Bug::DigestHasMember, "A2", 10_000_000_000_052, "the digest of applied entries contains something that differs between members"),
     // The order of the tombstones differs between members. No hash map in the core could bring such
     // an order into the applied state.
-    row(Bug::RevocationOrderDiffers, "R5", 54_000_000_000_623, "a revocation deletes the keys in an order that differs between members"),
+    row(Bug::RevocationOrderDiffers, "R5", 73_000_000_000_623, "a revocation deletes the keys in an order that differs between members"),
     // Leases expire too early after an election.
     row(Bug::NewLeaderShortensLease, "L4", 7, "a new leader gives a lease less than its TTL"),
     // The new leader has renewed these leases. It imitates <https://github.com/etcd-io/etcd/issues/15247>.
     row(Bug::DeposedLeaderExpires, "L1", 50_000_000_000_106, "a deposed leader goes on expiring leases"),
     // The lease was revoked before the keepalive was sent.
-    row(Bug::FollowerRenewsLease, "L5", 23_000_000_000_055, "a follower answers a keepalive from its memory"),
+    row(Bug::FollowerRenewsLease, "L5", 24_000_000_000_055, "a follower answers a keepalive from its memory"),
     // The keys of one lease show different revisions.
     row(Bug::RevocationInTwoChanges, "L3", 0, "a revocation deletes each key at a revision of its own"),
     // A follower that has installed a snapshot differs from the others.
@@ -169,7 +169,7 @@ pub(crate) const MUTANTS: [Mutant; 181] = [
     // The state after half of a deletion and the state after all of it name the same log entry.
     row(Bug::PublishedWithinCommand, "R5", 1, "the state is published in the middle of a command"),
     // The next leader gives the lease only the older remaining time from the log.
-    row(Bug::RenewedDespiteNote, "L1", 8_000_000_000_013, "a renewal is confirmed while the log still has an older note of the time left"),
+    row(Bug::RenewedDespiteNote, "L1", 11_000_000_000_013, "a renewal is confirmed while the log still has an older note of the time left"),
     // Watching clients have tokens of users whose permissions change.
     row(Bug::WatchWithoutPermission, "A4", 1, "a watch is created without checking permissions"),
     // Members lose their disks and come back under their old ids.
@@ -210,7 +210,7 @@ pub(crate) const MUTANTS: [Mutant; 181] = [
     row(Bug::ReadIndexTwice, "K1", 2_000_000_000_125, "a request for a read index counts each time that it arrives"),
     // The leader dies right after telling the member of its lost entries, and the third member
     // lacks them too.
-    row(Bug::VoteDespiteLostEntry, "R7", 307_000_000_000_327, "a member that has lost acknowledged entries votes for a candidate that lacks them, too"),
+    row(Bug::VoteDespiteLostEntry, "R7", 316_000_000_000_327, "a member that has lost acknowledged entries votes for a candidate that lacks them, too"),
     // Long lists are read in pieces while the state changes.
     row(Bug::LeaseListAtNewestRevision, "K9", 4_000_000_000_052, "a list of leases, or of a lease's keys, names the newest revision"),
     // All members agree, but the model computes its own hash of the same revisions.
@@ -232,7 +232,7 @@ pub(crate) const MUTANTS: [Mutant; 181] = [
     row(Bug::RemainingTimeTooShort, "L9", 0, "the time left of a lease is reported too low, by three seconds"),
     // All clients use one id. When its lease is about to expire, one client revokes it and others
     // grant it again.
-    row(Bug::ExpiryHitsNewLease, "L10", 12_000_000_000_437, "an expiry also ends a newer lease with the same id"),
+    row(Bug::ExpiryHitsNewLease, "L10", 16_000_000_000_437, "an expiry also ends a newer lease with the same id"),
     // Members carry out requests that cross their quota.
     row(Bug::QuotaIgnored, "A3", 19, "the quota refuses nothing"),
     // Clients send a progress request every second once the faults have stopped.
@@ -251,28 +251,28 @@ pub(crate) const MUTANTS: [Mutant; 181] = [
     // An entry has several changes, and the revision of the first one is restored.
     row(Bug::RestoreGoesTooFar, "B1", 2_000_000_000_013, "a restore applies the whole log entry that contains the wanted revision"),
     // A byte of a value changes in an object, and the restored value is wrong.
-    row(Bug::ArchiveChecksumsIgnored, "B2", 10_000_000_000_060, "the checksums of archived pieces of the log are not checked"),
+    row(Bug::ArchiveChecksumsIgnored, "B2", 11_000_000_000_060, "the checksums of archived pieces of the log are not checked"),
     // One request fails, and at the end of the run the archive lacks the last entries.
-    row(Bug::ArchiveGivesUp, "B3", 5, "after a failure, nothing more is archived"),
+    row(Bug::ArchiveGivesUp, "B3", 7, "after a failure, nothing more is archived"),
     // It deletes a snapshot that is needed for a moment of the last 40 seconds.
     row(Bug::ArchiveKeepsTooLittle, "B4", 3, "the archive keeps its objects for a quarter of the promised time"),
     // The follower has already proposed the command again.
-    row(Bug::ProposalTermIgnored, "R9", 47_000_000_000_082, "a leader takes a forwarded proposal of an earlier term"),
+    row(Bug::ProposalTermIgnored, "R9", 72_000_000_000_082, "a leader takes a forwarded proposal of an earlier term"),
     // The command was committed while the member was cut off, and the snapshot contains it.
     row(Bug::ProposedAgainAfterSnapshot, "R9", 2_000_000_000_010, "a command is proposed again after a snapshot that may contain it"),
     // A member restarts with a lease or a member that the log has removed.
     row(Bug::ChangeNotSaved, "R6", 4_000_000_000_001, "a checkpoint that saves the changes of the index forgets the removals"),
     // A snapshot for the archive is still being read, and needs a block of that file.
-    row(Bug::FileRemovedUnderReader, "B3", 94_000_000_000_189, "a file whose space is reclaimed is removed while it still has readers"),
+    row(Bug::FileRemovedUnderReader, "B3", 97_000_000_000_189, "a file whose space is reclaimed is removed while it still has readers"),
     // A read does not find its record in the block, and answers that the data is corrupt.
     row(Bug::BlockOfOtherFile, "A2", 0, "the cache does not tell apart blocks of different files"),
     // The member crashes soon afterwards, loses that file, and starts without the entries.
-    row(Bug::SegmentNotWitnessed, "D2", 13, "batches in a new segment are acknowledged before the witness names it"),
+    row(Bug::SegmentNotWitnessed, "D2", 13_000_000_000_013, "batches in a new segment are acknowledged before the witness names it"),
     // The end of the newest file is zeroed, and the member starts without entries that are seconds
     // old.
-    row(Bug::EndNotWitnessed, "D2", 314_000_000_000_224, "the witness is written only for a new segment"),
+    row(Bug::EndNotWitnessed, "D2", 365_000_000_000_224, "the witness is written only for a new segment"),
     // All files of the log are removed before the first checkpoint.
-    row(Bug::LostLogBegunAnew, "D2", 30_000_000_000_004, "a member without a log and a checkpoint begins a new log"),
+    row(Bug::LostLogBegunAnew, "D2", 55_000_000_000_004, "a member without a log and a checkpoint begins a new log"),
     // The voter runs on an old copy of its disk, and serves although its cluster dials it.
     row(Bug::OldCopyGoesOn, "R20", 0, "the only voter ignores a later list of members"),
     // The old copy starts again while no peer can reach it.
@@ -305,7 +305,7 @@ pub(crate) const MUTANTS: [Mutant; 181] = [
     // A copy of the archive lacks the last writes, but accepts a restore to their time.
     row(Bug::TimePastEndRestored, "B1", 3, "a time after the end of the archive is restored"),
     // The wall clock is right again, and a restore to a later time is refused.
-    row(Bug::ClockJumpStays, "B5", 4, "the times after a clock that was ahead stay ahead"),
+    row(Bug::ClockJumpStays, "B5", 5, "the times after a clock that was ahead stay ahead"),
     // All clocks jump, and a snapshot that is needed for the last 40 seconds is deleted.
     row(Bug::RetentionTrustsClock, "B4", 7, "retention believes a clock that has jumped ahead"),
     // A second process asks to replace a running member.
@@ -315,7 +315,7 @@ pub(crate) const MUTANTS: [Mutant; 181] = [
     // The object store is down, and a checkpoint becomes durable meanwhile.
     row(Bug::LogNotKeptForArchive, "B5", 3, "the log drops entries that the archive lacks"),
     // All members restart while the object store is down.
-    row(Bug::ArchiveSkipsOldLog, "B5", 18_000_000_000_012, "after a restart, the log before the checkpoint is not archived"),
+    row(Bug::ArchiveSkipsOldLog, "B5", 24_000_000_000_012, "after a restart, the log before the checkpoint is not archived"),
     // The archive of an idle cluster is emptied, and gets no new snapshot.
     row(Bug::EmptiedArchiveUnnoticed, "B6", 2077, "the leader never looks whether its archive is still there"),
     // The archive is emptied and begins again, but the metric stays 0.
@@ -325,7 +325,7 @@ pub(crate) const MUTANTS: [Mutant; 181] = [
     // One follower lags, the other loses the end of its log, and the leader crashes.
     row(Bug::ShortLogVotes, "D3", 54_000_000_000_002, "a member with a damaged log votes as its short log allows"),
     // A member with damage that it has not found yet sends a snapshot.
-    row(Bug::DamagedBlockSent, "D4", 8_000_000_000_002, "a snapshot is sent without verifying its blocks"),
+    row(Bug::DamagedBlockSent, "D4", 9_000_000_000_002, "a snapshot is sent without verifying its blocks"),
     // A start from a copy of the disk still cannot read the block.
     row(Bug::DamagedFileKept, "D5", 5, "a value file whose records were fetched is never written anew"),
     // The log submits the next batch.
@@ -333,9 +333,9 @@ pub(crate) const MUTANTS: [Mutant; 181] = [
     // All writes outside the log fail for some seconds.
     row(Bug::FailingDiskGoesOn, "D6", 42, "a member goes on although no checkpoint can be written"),
     // A member crashes soon after a vote, and a copy of its disk loses the newest segment.
-    row(Bug::VoteNotWitnessed, "D2", 6_000_000_000_023, "a vote is sent before the witness has it"),
+    row(Bug::VoteNotWitnessed, "D2", 24, "a vote is sent before the witness has it"),
     // The power fails after the files of a damaged log are removed.
-    row(Bug::UnfinishedRebuildIgnored, "D7", 19, "a start does not finish the rebuild of a log that an earlier start has begun"),
+    row(Bug::UnfinishedRebuildIgnored, "D7", 3_000_000_000_019, "a start does not finish the rebuild of a log that an earlier start has begun"),
     // A flood of writes is proposed in full before the single write of another client.
     row(Bug::WriteWindowIgnored, "F1", 3, "all writes go to the driver at once"),
     // A write to another key prefix waits behind a flood of writes on its connection.
@@ -350,7 +350,7 @@ pub(crate) const MUTANTS: [Mutant; 181] = [
     row(Bug::EtcdLearnersUnlimited, "T1", 0, "etcd's addition of a learner is applied without `--max-learners`"),
     // An etcd lags behind a Holdfast leader. The database that it receives has more entries than
     // the message says.
-    row(Bug::ShipmentNamesOlderEntry, "T1", 7_000_000_000_002, "a snapshot for etcd names an earlier entry than its database has"),
+    row(Bug::ShipmentNamesOlderEntry, "T1", 3, "a snapshot for etcd names an earlier entry than its database has"),
     // The etcds refuse a write that Holdfast applies.
     row(Bug::EntryUserDropped, "T1", 1, "an entry goes to etcd without its user"),
     // A lease expires under a Holdfast leader. The entry would crash each etcd.
@@ -358,7 +358,7 @@ pub(crate) const MUTANTS: [Mutant; 181] = [
     // A run ends with Holdfast leading a cluster that still uses etcd's log, and leases are left (L2).
     row(Bug::MixedLeaderKeepsLeases, "T3", 4_000_000_000_008, "the leader of a mixed cluster revokes no leases"),
     // In the log, the addition of an etcd comes just before the switch to Holdfast's own format.
-    row(Bug::SwitchIgnoresMembers, "T2", 33_000_000_000_007, "the switch takes effect although the members have changed"),
+    row(Bug::SwitchIgnoresMembers, "T2", 9, "the switch takes effect although the members have changed"),
     // A single member is rolled back, and its log grows past the archive's end while the object
     // store is down.
     row(Bug::ArchiveTrustsTerms, "O6", 5, "a member continues a timeline that ends with the same index and term"),
@@ -379,7 +379,7 @@ pub(crate) const MUTANTS: [Mutant; 181] = [
     // A watch stays open on the member with the hung disk, and gets no events.
     row(Bug::HangingDiskUnnoticed, "C2", 7, "a member whose disk hangs keeps its clients"),
     // All flushes are slow, and the leader steps down because it hears no majority.
-    row(Bug::HeartbeatAnswersWaitForFlush, "V7", 4, "an answer to a heartbeat waits for the follower's log"),
+    row(Bug::HeartbeatAnswersWaitForFlush, "V7", 6_000_000_000_004, "an answer to a heartbeat waits for the follower's log"),
     // The leader is killed while all flushes are slow, and each candidacy expires.
     row(Bug::VotesUseUpTimeout, "V7", 4, "the election timer runs while votes are saved"),
     // No majority has room, and a client cannot send its deletes.
@@ -422,13 +422,13 @@ pub(crate) const MUTANTS: [Mutant; 181] = [
 #[rustfmt::skip]
 pub(super) const OF_MADSIM: [Mutant; 18] = [
     // A member that has joined restarts, and its flags give other ids than its files.
-    row(Bug::IdentityFromFlags, "R6", 3_000_000_000_002, "a member with data takes its identity from its flags"),
+    row(Bug::IdentityFromFlags, "R6", 3, "a member with data takes its identity from its flags"),
     // The first state of the new member lists other members than the first state of the founders.
     row(Bug::JoinerTakesMembersForFounders, "R5", 6, "a member that joins takes the present members for the founders"),
     // The leader never hears that the member has lost its disk.
     row(Bug::ClaimNotSent, "R24", 2, "a process without data does not claim the place of its member"),
     // A member restarts, and its peers send it nothing any more.
-    row(Bug::PeerDialledOnce, "V1", 2, "a peer is not dialled again after its connection is lost"),
+    row(Bug::PeerDialledOnce, "V1", 3, "a peer is not dialled again after its connection is lost"),
     // A member behind a firewall gets no messages, or cannot answer them.
     row(Bug::AcceptedConnectionUnused, "N2", 2, "a member sends only over connections that it has dialled"),
     // Two commands of the log have the same id.
@@ -453,7 +453,7 @@ pub(super) const OF_MADSIM: [Mutant; 18] = [
     // In a copy of a running member, `wal/end` names a batch that the segments lack.
     row(Bug::CopyNotRecognised, "O8", 0, "a start takes the copy of a running member for a loss"),
     // A backup is unpacked over a directory that has a later checkpoint.
-    row(Bug::LeftoversRemoved, "O8", 9, "a start from a backup does not keep the later files aside"),
+    row(Bug::LeftoversRemoved, "O8", 10, "a start from a backup does not keep the later files aside"),
     // Three members start from copies, and never elect a leader.
     row(Bug::CopiesKeepTails, "O8", 25, "copies of all voters wait for the entries that none of them has"),
     // The log is deleted shortly before the stop, and the next start is refused.
