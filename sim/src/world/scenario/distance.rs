@@ -1,7 +1,7 @@
 //! Runs with fixed delays between the members, for law N4.
 //!
 //! The members are 40 ms apart, and a flush takes less than a millisecond. Clients sit beside their members.
-//! The waits are counted in round trips, and the limits are those of `docs/PERFORMANCE.md`.
+//! The waits are counted in round trips.
 //!
 //! Worked example: a follower's put needs half a round trip to the leader, and half a round trip back. If the
 //! follower waited for the leader's commit index, that would be two round trips.
