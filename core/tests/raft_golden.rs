@@ -14,6 +14,7 @@
 //!         [unsaved=BYTES] [etcds=N] [entry=BYTES] [window=APPENDS] [near=0]
 //!                            a new cluster; the first command of a script
 //!                            with `etcds` it is mixed, and its last N members greet as etcds
+//!                            with `near=0` no leader hands over to a nearer member
 //! caught-up n1               n1 hears that the etcds have applied its revocations
 //! differs n1                 n1 hears that its data differ from an etcd's
 //! unreadable n1 n2           n2 forwards an entry to n1 that only the etcds can apply

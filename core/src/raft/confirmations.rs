@@ -35,7 +35,8 @@ impl Raft {
     /// The read index for a peer's request, if that request confirms this leader.
     pub(crate) fn confirmed_index(&self, from: MemberId, named: Term) -> Option<Index> {
         let is_current = named == self.term() && self.last_committed().term == named;
-        // A request about a lease has no fingerprints. A peer that keeps up has shown them in its answers.
+        // A request about a lease does not show that the peer's log has the same history as this one.
+        // The peer's recent acknowledgements do.
         let confirms = is_current && self.two_followers()?.contains(&from) && self.keeps_up(from);
         confirms.then(|| self.commit().max(self.announced()))
     }

@@ -212,8 +212,8 @@ impl Raft {
         must_not
     }
 
-    /// What this member has lost, if the operator has not been told yet. Announced entries are worth a report
-    /// only if their leader is gone before it has sent them.
+    /// What this member has lost, if the operator has not been told yet. Missing entries that were only
+    /// announced count as lost once the leader is gone, because it would otherwise send them.
     pub(crate) fn take_lost(&mut self) -> Option<Loss> {
         let is_due = self.older_copies.untold?.is_certain || self.leader().is_none();
         let loss = self.older_copies.untold.take_if(|_| is_due)?;

@@ -28,13 +28,13 @@ pub(super) const BYSTANDER: LeaseId = LeaseId(8);
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Move {
-    /// The message at this place in the network arrives.
+    /// The message with this index in [`Transit::letters`] arrives.
     Deliver(usize),
     Flush(u8),
     Call(u8, Call),
     /// The member loses its power, and starts again.
     Crash(u8),
-    /// The timeouts of both members pass, and the first asks the second for its vote.
+    /// The election timeouts of both members pass, and the first asks the second for its vote.
     Elect(u8, u8),
     /// The copied disk takes the place of its original. The leader n1 is the first to talk to the member.
     RollBack,
