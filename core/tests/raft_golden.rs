@@ -32,6 +32,7 @@
 //! fence n1 on|off            whether the folder of n1 is gone
 //! deaf n1                    n1 gets no messages about disks or health
 //! far n1 40ms                the members measure this round trip between n1 and each peer
+//! jam n1 40ms                the same, but on the connections that they have
 //! mute [n1 ..]               the messages of these members are lost, and no others
 //! read n1                    a read index
 //! grant n1 ID TTL   revoke n1 ID   keepalive n1 ID   ttl n1 ID   list n1     leases

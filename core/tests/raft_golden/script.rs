@@ -43,9 +43,9 @@ impl Script {
             "stateless" => self.world()?.stateless = Some(member(rest.first())?),
             "cramp" => self.world()?.slot(member(rest.first())?)?.disk.lacks_room = true,
             "deaf" => self.world()?.deaf = Some(member(rest.first())?),
-            "far" => {
+            "far" | "jam" => {
                 let (id, time) = (member(rest.first())?, duration(rest.get(1).ok_or("how far?")?)?);
-                self.world()?.move_away(id, time);
+                self.world()?.move_away(id, time, *name == "far");
             }
             "mute" => {
                 self.world()?.mute =

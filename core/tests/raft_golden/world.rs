@@ -257,11 +257,13 @@ impl World {
     }
 
     /// Lets a member and its peers connect anew, and measure this round trip.
-    pub(crate) fn move_away(&mut self, id: MemberId, round_trip: Duration) {
+    pub(crate) fn move_away(&mut self, id: MemberId, round_trip: Duration, reconnects: bool) {
         self.run(round_trip);
         for (from, to) in self.others(id).into_iter().flat_map(|peer| [(id, peer), (peer, id)]) {
             self.round_trips.insert((from, to), round_trip);
-            self.greet(from, to);
+            if reconnects {
+                self.greet(from, to);
+            }
         }
         self.run_until_idle();
     }

@@ -43,7 +43,9 @@ pub(super) struct Peer {
     samples: VecDeque<(Instant, Duration)>,
     /// The least round trip on this connection.
     pub least_ever: Option<Duration>,
-    pub flush: Duration,
+    flush: Duration,
+    /// Each answer has a weight of one eighth.
+    pub mean_flush: Duration,
     pub to_majority: Option<Duration>,
 }
 
@@ -63,6 +65,10 @@ impl Peer {
 impl Distances {
     pub(super) fn peer(&self, peer: MemberId) -> Option<&Peer> {
         self.peers.get(&peer)
+    }
+
+    pub(super) fn answering(&self) -> impl Iterator<Item = MemberId> {
+        self.peers.keys().copied()
     }
 
     /// Whether a peer's release knows announcements and confirming requests (law 3).
@@ -144,6 +150,7 @@ impl Node {
                 let peer = self.distances.peers.entry(from).or_default();
                 peer.add(now, now.since(sent));
                 (peer.flush, peer.to_majority) = (flush, to_majority);
+                peer.mean_flush = peer.mean_flush / 8 * 7 + flush / 8;
             }
             DistanceNote::Ask { .. } | DistanceNote::Answer { .. } => {}
             DistanceNote::Stay => self.leadership.nearest.stay(now),
@@ -157,5 +164,6 @@ impl Node {
             && self.may(Duty::Lead)
             && self.raft.trouble(self.config.member).is_none()
             && !self.repairs.has_damage()
+            && self.is_undisputed()
     }
 }

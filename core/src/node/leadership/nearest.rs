@@ -6,7 +6,8 @@
 //! Laws:
 //!  1. A voter is *much nearer* if its round trip to a majority is less than half the leader's, and shorter
 //!     by more than [`GAIN_LEAST`]. That must last for a whole [`PERIOD`] of this leadership.
-//!  2. The voter must work, and its flush must not use up the gain.
+//!  2. The voter must work, and have the entries that were committed one round of questions ago. Its mean
+//!     flush must not use up the gain.
 //!  3. A member that leads because of an operator or a slow disk stays for [`STAY`].
 //!  4. The leader's own traffic can delay all its questions. If it has sent much during each of them, it
 //!     takes the least round trips since its connections began.
@@ -19,7 +20,7 @@ use std::time::Duration;
 
 use super::distances::{Distances, PERIOD, Peer};
 use crate::api::status::Role;
-use crate::id::MemberId;
+use crate::id::{Index, MemberId};
 use crate::raft::duties::Duty;
 use crate::raft::{NodeContext, Raft};
 use crate::time::Instant;
@@ -30,7 +31,7 @@ const STAY: Duration = Duration::from_secs(3600);
 /// The pause after an attempt. A hand-over that fails holds writes back for an election timeout.
 const RETRY: Duration = Duration::from_secs(300);
 
-/// A leader sends little while its uncommitted entries have fewer bytes (law 4).
+/// A leader sends little while each peer that answers lacks fewer bytes of its log (law 4).
 const QUIET_BYTES: usize = 64 << 10;
 
 #[derive(Debug, Default)]
@@ -39,6 +40,8 @@ pub(super) struct Nearest {
     nearer: BTreeMap<MemberId, Instant>,
     /// The last round of questions that left while this leader was sending little.
     quiet_at: Option<Instant>,
+    /// The commit index at the last round of questions.
+    committed: Index,
     stays_until: Instant,
 }
 
@@ -56,14 +59,15 @@ impl Nearest {
         raft: &Raft,
     ) -> Option<(MemberId, Duration, Duration)> {
         let (now, before) = (node.now, std::mem::take(&mut self.nearer));
+        let heirs = raft.heirs(std::mem::replace(&mut self.committed, raft.commit()));
         let may_move = node.limits.leader_near_majority && raft.may(Duty::SaveRoundTrips);
         let was_quiet = self.quiet_at.is_some_and(|at| now.since(at) < PERIOD);
         let round_trip = if was_quiet { Peer::round_trip } else { |it: &Peer| it.least_ever };
         let far = distances
             .to_majority(raft, round_trip)
             .filter(|_| may_move && node.role == Role::Leader)?;
-        let is_quiet =
-            raft.log().bytes_from(raft.commit().next()).is_some_and(|it| it < QUIET_BYTES);
+        let slowest = distances.answering().filter_map(|peer| raft.matched(peer)).min()?;
+        let is_quiet = raft.log().bytes_from(slowest.next()).is_some_and(|it| it < QUIET_BYTES);
         self.quiet_at = is_quiet.then_some(now).or(self.quiet_at);
         let mut ripe = Vec::new();
         for voter in raft.voters() {
@@ -72,7 +76,9 @@ impl Nearest {
             let Some(near) = peer.to_majority.filter(is_much_nearer) else { continue };
             let since = before.get(&voter).copied().unwrap_or(now);
             self.nearer.insert(voter, since);
-            if now.since(since) >= PERIOD && peer.flush < far - near && raft.works(voter) {
+            let is_fit =
+                heirs.contains(&voter) && raft.works(voter) && peer.mean_flush < far - near;
+            if now.since(since) >= PERIOD && is_fit {
                 ripe.push((near, voter));
             }
         }

@@ -223,7 +223,7 @@ impl Node {
 
     /// Whether nothing casts doubt on this member's data (law 3). Missing acknowledged entries
     /// count as a doubt.
-    fn is_undisputed(&self) -> bool {
+    pub(in crate::node) fn is_undisputed(&self) -> bool {
         self.fencing.findings.present().is_none()
             && !self.auditor.knows_difference()
             && !self.machine.raised().corrupt
