@@ -71,6 +71,8 @@ struct Shipment {
     chunk_bytes: usize,
     /// The bytes that were confirmed since the last tick.
     confirmed_bytes: usize,
+    /// The same between the last two ticks.
+    confirmed_before: usize,
     loss: LossProbe,
     /// The disk operation that reads a chunk, and the start of that chunk.
     reading: Option<(u64, FilePosition)>,
@@ -133,6 +135,7 @@ impl Sender {
             window_chunks: 1,
             chunk_bytes: whole_blocks(self.chunk_bytes / CHUNK_RANGE),
             confirmed_bytes: 0,
+            confirmed_before: 0,
             loss: LossProbe::default(),
             reading: None,
             quiet: Quiet::default(),
@@ -170,6 +173,7 @@ impl Sender {
         }
         shipment.loss.await_next();
         shipment.confirm(position);
+        shipment.adapt(self.chunk_bytes);
         None
     }
 
@@ -234,6 +238,10 @@ impl Sender {
     ) {
         let mut given_up = Vec::new();
         for (number, shipment) in &mut self.shipments {
+            shipment.confirmed_before = std::mem::take(&mut shipment.confirmed_bytes);
+            if shipment.confirmed_before == 0 && !shipment.in_flight.is_empty() {
+                shipment.chunk_bytes /= 2;
+            }
             shipment.adapt(self.chunk_bytes);
             if shipment.reading.is_some() {
                 continue;
@@ -271,13 +279,11 @@ impl Shipment {
         }
     }
 
-    /// Adapts the chunk size and the window to the link's throughput since the last tick (laws 2 and 3).
+    /// Adapts the chunk size and the window to the link's throughput (laws 2 and 3). Each confirmation
+    /// counts at once, so that a fast link does not wait for the next tick.
     fn adapt(&mut self, chunk_bytes_max: usize) {
-        let confirmed = std::mem::take(&mut self.confirmed_bytes);
-        let bytes = match confirmed == 0 && !self.in_flight.is_empty() {
-            true => self.chunk_bytes / 2,
-            false => self.chunk_bytes.max(confirmed / CHUNKS_PER_PERIOD),
-        };
+        let confirmed = self.confirmed_bytes.max(self.confirmed_before);
+        let bytes = self.chunk_bytes.max(confirmed / CHUNKS_PER_PERIOD);
         self.chunk_bytes =
             whole_blocks(bytes.clamp(chunk_bytes_max / CHUNK_RANGE, chunk_bytes_max));
         let more = confirmed / WINDOWS_PER_PERIOD / self.chunk_bytes;

@@ -111,8 +111,8 @@ fn time_snapshot(cluster: &mut Cluster) -> Result<Duration, String> {
         inflight: 16,
         ..puts.clone()
     })?;
-    // Both servers then drop the log that has the large values.
-    right(&Config { calls: Some(200), prefix: "/small/".to_owned(), inflight: 2, ..puts })?;
+    // Both servers need further writes, and time for a checkpoint, to drop the log that has the large values.
+    right(&Config { rate: 100.0, duration: 4.0, prefix: "/small/".to_owned(), ..puts })?;
     let begun = Instant::now();
     members.start(at)?;
     loadgen::wait_ready(follower, None, Duration::from_secs(300))?;

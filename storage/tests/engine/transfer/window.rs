@@ -7,6 +7,9 @@ use holdfast_core::support::rng::Rng;
 
 use super::{Pair, RECEIVER};
 
+/// With so many round trips per period, a transfer ends before its first tick.
+const NO_TICK: u32 = 100_000;
+
 /// A pair whose sender has begun to send a file of many chunks.
 fn sending(rng: &mut Rng) -> Pair {
     let mut pair = Pair::new(rng);
@@ -49,7 +52,7 @@ fn widest_window(pair: &mut Pair, round_trips_per_period: u32, rng: &mut Rng) ->
 
 #[test]
 fn only_a_fast_link_gets_a_wide_window() {
-    for (round_trips, expected) in [(25, 16), (2, 2)] {
+    for (round_trips, expected) in [(25, 16), (2, 2), (NO_TICK, 16)] {
         let rng = &mut Rng::new(1);
         let mut pair = sending(rng);
         assert_eq!(widest_window(&mut pair, round_trips, rng), expected, "{} chunks", pair.chunks);
