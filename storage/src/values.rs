@@ -31,7 +31,7 @@ pub(crate) mod writer;
 
 use active::{ActiveRun, Chunk, SealedRun, TOGETHER, touch};
 use block::Block;
-use cache::Item;
+use cache::{BlockId, Item, Items};
 use sealed::{Sealed, Source};
 
 /// All records of one state. Clones are cheap.
@@ -105,7 +105,8 @@ impl Values {
         }
         let mut loaded = None;
         for group in at.chunks(TOGETHER) {
-            let (items, records) = (self.cached_each(group, reach), self.active.find_each(group));
+            let (items, records) = (self.cached_each(group), self.active.find_each(group));
+            touch_each(group, &items);
             for ((at, mut item), record) in group.iter().zip(items).zip(records) {
                 if item.is_none() && *at < first {
                     let Reach::Disk(how) = reach else { return Ok(()) };
@@ -129,12 +130,9 @@ impl Values {
     /// Advises the disk to read the uncached blocks that contain these revisions. Returns whether
     /// there are any. Damage is reported only when the pairs are visited.
     pub(crate) fn prefetch(&self, at: &[RevSub]) -> bool {
-        let (first, mut near, mut last, mut bytes) = (self.resident(), None, None, 0);
-        let Source { cache, generation, .. } = &self.source;
-        let records =
-            at.chunks(TOGETHER).flat_map(|group| cache.records(*generation, group, first));
-        let others = at.iter().zip(records).filter(|(at, record)| **at < first && record.is_none());
-        for (at, _) in others.filter(|(at, _)| self.cached_block(**at, &mut near).is_none()) {
+        let (first, mut last, mut bytes) = (self.resident(), None, 0);
+        let items = at.chunks(TOGETHER).flat_map(|group| self.cached_each(group));
+        for (at, _) in at.iter().zip(items).filter(|(at, item)| **at < first && item.is_none()) {
             let Ok(value_file) = self.value_file(*at) else { continue };
             let Some(id) = value_file.block_of(*at).filter(|id| Some(*id) != last) else {
                 continue;
@@ -147,45 +145,33 @@ impl Values {
         last.is_some()
     }
 
-    /// Looks up in the cache those revisions of `group` that are in files. Prefetches all pairs
-    /// before the first one is used, because CPU cache misses dominate the time.
-    fn cached_each(&self, group: &[RevSub], reach: Reach) -> [Option<Item>; TOGETHER] {
-        let (first, mut near) = (self.resident(), None);
-        let mut items = self.source.cache.records(self.source.generation, group, first);
-        for (at, item) in group.iter().zip(&mut items).filter(|(at, _)| **at < first) {
-            *item = item.take().or_else(|| self.cached_block(*at, &mut near));
-            if item.is_none() && reach == Reach::Memory {
-                break;
-            }
-        }
-        let mut pairs: [&[u8]; TOGETHER] = [&[]; TOGETHER];
-        for ((at, item), pair) in group.iter().zip(&items).zip(&mut pairs) {
-            *pair = match item {
-                Some(Item::Block(block)) => &block.bytes()[block.extent_near(*at)],
-                Some(Item::Record(record)) => &record.kv,
-                None => &[],
-            };
-        }
-        pairs.into_iter().for_each(touch);
+    /// Looks up in the cache those revisions of `group` that are in files.
+    fn cached_each(&self, group: &[RevSub]) -> Items {
+        let (Source { cache, generation, .. }, first) = (&self.source, self.resident());
+        let mut items = cache.records(*generation, group, first);
+        let is_open = |(nth, at): &(usize, &RevSub)| **at < first && items[*nth].is_none();
+        let open = group.iter().enumerate().filter(is_open);
+        let mut ids = Vec::with_capacity(TOGETHER);
+        ids.extend(open.filter_map(|(nth, at)| Some((nth, self.block_of(*at)?))));
+        cache.blocks(*generation, &ids, &mut items);
         items
     }
 
     /// The cached item that has a revision. `near` is the block that was found last: revisions that
     /// are read together are often in one block.
     fn cached(&self, at: RevSub, near: &mut Option<Block>) -> Option<Item> {
-        let is_near = near.as_ref().is_some_and(|block| block.may_have(at));
-        let record = (!is_near).then(|| self.source.cache.record(self.source.generation, at));
-        record.flatten().or_else(|| self.cached_block(at, near))
-    }
-
-    /// Like `cached`, but finds only records that are cached with their whole block.
-    fn cached_block(&self, at: RevSub, near: &mut Option<Block>) -> Option<Item> {
         if !near.as_ref().is_some_and(|block| block.may_have(at)) {
             let Source { cache, generation, .. } = &self.source;
-            let id = self.sealed.get(self.value_file_at(at))?.block_of(at)?;
-            *near = Some(cache.block(*generation, id)?);
+            if let Some(record) = cache.record(*generation, at) {
+                return Some(record);
+            }
+            *near = Some(cache.block(*generation, self.block_of(at)?)?);
         }
         near.clone().map(Item::Block)
+    }
+
+    fn block_of(&self, at: RevSub) -> Option<BlockId> {
+        self.sealed.get(self.value_file_at(at))?.block_of(at)
     }
 
     /// Reads the block that contains `at`, unless that is the block `near`, or was cached meanwhile.
@@ -292,6 +278,19 @@ pub(crate) const PAIR_OVERHEAD: u64 = 16;
 /// The logical size of `records` records whose encoded pairs have `kv_bytes` bytes.
 pub(crate) fn kept_bytes(kv_bytes: u64, records: u64) -> u64 {
     kv_bytes + records * OVERHEAD
+}
+
+/// Prefetches all pairs before the first one is used, because CPU cache misses dominate the time.
+fn touch_each(group: &[RevSub], items: &Items) {
+    let mut pairs: [&[u8]; TOGETHER] = [&[]; TOGETHER];
+    for ((at, item), pair) in group.iter().zip(items).zip(&mut pairs) {
+        *pair = match item {
+            Some(Item::Block(block)) => &block.bytes()[block.extent_near(*at)],
+            Some(Item::Record(record)) => &record.kv,
+            None => &[],
+        };
+    }
+    pairs[..group.len()].iter().copied().for_each(touch);
 }
 
 fn missing(at: RevSub, place: &str) -> Fault {

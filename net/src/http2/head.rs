@@ -173,7 +173,7 @@ struct Rare {
 
 impl HeadReader {
     /// Adds a field. The whole list may have `size_max` bytes.
-    #[inline]
+    #[inline(always)]
     pub(super) fn take(&mut self, field: Field<'_>, size_max: usize) {
         let fields = &mut self.fields;
         fields.size += field.name.len() + field.value.len() + FIELD_OVERHEAD;

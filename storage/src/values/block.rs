@@ -207,6 +207,10 @@ impl Block {
         &self.0.bytes
     }
 
+    pub(crate) fn is_unique(&self) -> bool {
+        Arc::strong_count(&self.0) == 1
+    }
+
     /// The header that this block gets in a file, if its records are stored as `compressed`.
     pub(crate) fn header_of(&self, compressed: &[u8]) -> [u8; BLOCK_HEADER] {
         let (header, records) = self.0.bytes.split_first_chunk().expect("a block has a header");

@@ -58,6 +58,9 @@ pub(crate) struct BlockId {
     pub(crate) number: u32,
 }
 
+/// The cached items for a group of revisions that are read together.
+pub(crate) type Items = [Option<Item>; TOGETHER];
+
 /// Identifies a series of states, each of which results from the previous one by applying entries.
 /// Cache items of different generations are kept apart (law 3).
 #[derive(Clone, Copy, Debug)]
@@ -177,45 +180,54 @@ impl ValueCache {
     }
 
     /// Like `record`, for up to [`TOGETHER`] revisions. Those from `end` on are not looked up.
-    ///
-    /// In a large cache each look-up misses the CPU's caches four times. Taking a lock would wait for
-    /// the misses before it. So all shards are locked first, and each stage is done for all records.
-    pub(crate) fn records(
+    pub(crate) fn records(&self, generation: Generation, group: &[RevSub], end: RevSub) -> Items {
+        let mut items = [const { None }; TOGETHER];
+        if self.has_records.load(Relaxed) {
+            let wanted = group.iter().enumerate().filter(|(_, at)| **at < end);
+            self.get_each(wanted.map(|(nth, at)| (nth, generation.record(*at))), &mut items);
+        }
+        items
+    }
+
+    /// Looks up blocks, each for a position in `items`.
+    pub(crate) fn blocks(
         &self,
         generation: Generation,
-        group: &[RevSub],
-        end: RevSub,
-    ) -> [Option<Item>; TOGETHER] {
-        let mut items = [const { None }; TOGETHER];
-        if !self.has_records.load(Relaxed) {
-            return items;
-        }
-        let wanted = group.iter().enumerate().filter(|(_, at)| **at < end);
-        let mut order: Vec<_> =
-            wanted.map(|(nth, at)| (self.shard_of(generation.record(*at)), nth)).collect();
+        ids: &[(usize, BlockId)],
+        items: &mut Items,
+    ) {
+        self.get_each(ids.iter().map(|(nth, id)| (*nth, generation.block(*id))), items);
+    }
+
+    /// In a large cache each look-up misses the CPU's caches four times. Taking a lock would wait for
+    /// the misses before it. So all shards are locked first, and each stage is done for all keys.
+    fn get_each(&self, keys: impl Iterator<Item = (usize, Key)>, items: &mut Items) {
+        let mut order = Vec::with_capacity(TOGETHER);
+        order.extend(keys.map(|(nth, key)| (self.shard_of(key), nth, key)));
         // Lock the shards in ascending order, as all threads do, to avoid a deadlock.
-        order.sort_unstable();
+        order.sort_unstable_by_key(|(shard, ..)| *shard);
         let mut shards = Vec::with_capacity(order.len());
         for same in order.chunk_by_mut(|a, b| a.0 == b.0) {
             shards.push(lock(&self.shards[same[0].0]));
-            same.iter_mut().for_each(|(shard, _)| *shard = shards.len() - 1);
+            same.iter_mut().for_each(|(shard, ..)| *shard = shards.len() - 1);
         }
-        let found = order.iter().filter_map(|&(shard, nth)| {
-            shards[shard].place(generation.record(group[nth])).map(|place| (nth, shard, place))
-        });
-        let found: Vec<_> = found.collect();
+        let mut found = Vec::with_capacity(order.len());
+        found.extend(order.iter().filter_map(|&(shard, nth, key)| {
+            shards[shard].place(key).map(|place| (nth, shard, place))
+        }));
         for &(_, shard, place) in &found {
             shards[shard].use_place(place);
         }
+        // Prefetches the reference counts.
         for &(_, shard, place) in &found {
-            if let Item::Record(record) = shards[shard].item(place) {
-                black_box(record.kv.is_unique()); // prefetches the reference count
-            }
+            black_box(match shards[shard].item(place) {
+                Item::Record(record) => record.kv.is_unique(),
+                Item::Block(block) => block.is_unique(),
+            });
         }
         for &(nth, shard, place) in &found {
             items[nth] = Some(shards[shard].item(place).clone());
         }
-        items
     }
 
     pub(crate) fn block(&self, generation: Generation, id: BlockId) -> Option<Block> {

@@ -83,7 +83,8 @@ impl Decoder {
         Ok(())
     }
 
-    #[inline]
+    // A field that is returned through memory stalls the loads of its copy.
+    #[inline(always)]
     fn indexed(&self, index: usize) -> Result<Field<'_>, HpackError> {
         let at = index.checked_sub(1).ok_or(HpackError::Index)?;
         if let Some((name, value)) = STATIC.get(at) {
