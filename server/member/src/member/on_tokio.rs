@@ -1,8 +1,7 @@
 //! The member on tokio and real sockets, behind functions without type parameters.
 //!
 //! Rust compiles generic code and `async` code in the crate that uses it. These functions return boxed
-//! futures, so the request path is compiled once, in this crate. The profile `release` can then leave
-//! the callers unoptimised.
+//! futures, so the request path is compiled once, in this crate.
 
 use std::cell::RefCell;
 use std::pin::Pin;
