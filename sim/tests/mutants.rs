@@ -13,6 +13,9 @@ use holdfast_sim::config::SeedConfig;
 use holdfast_sim::simulator::Simulator;
 use holdfast_sim::world::{RunOptions, run_with};
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const OTHER_TEST: &str = "a_mutant_that_changes_answers_changes_the_trace";
 
 #[test]

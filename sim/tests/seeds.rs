@@ -11,6 +11,9 @@ use holdfast_sim::world::report::{Race, Report, Totals};
 use holdfast_sim::world::{RunOptions, run};
 use holdfast_storage::test_aids::repetitions;
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// A run of at least this many seeds must have hit each kind of fault.
 const SEEDS_FOR_COVERAGE: u64 = 200;
 
