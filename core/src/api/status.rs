@@ -23,6 +23,8 @@ pub struct Status {
     pub leader: Option<MemberId>,
     pub role: Role,
     pub commit: Index,
+    /// The last entry that this leader lets its followers commit. 0 if it does not lead.
+    pub announced: Index,
     pub applied: Position,
     pub last: Position,
     /// Commands admitted and not yet answered.

@@ -63,11 +63,13 @@ impl Node {
     pub fn status(&self) -> Status {
         let conditions = self.conditions();
         let leader = self.raft.leader().or(self.leadership.leader_in_replacement());
+        let leads = self.raft.role() == Role::Leader;
         Status {
             term: self.raft.term(),
             leader: leader.filter(|_| conditions.allow(Duty::NameLeader)),
             role: if conditions.allow(Duty::NameRole) { self.raft.role() } else { Role::Follower },
             commit: self.raft.commit(),
+            announced: if leads { self.raft.announced() } else { Index(0) },
             applied: self.applier.published().applied,
             last: self.raft.log().last(),
             pending: self.requests.len(),

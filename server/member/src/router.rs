@@ -449,7 +449,7 @@ impl Router {
 
 /// The parts of a status that response headers and the call Status show.
 fn seen_by_clients(status: Status) -> impl PartialEq {
-    (status.term, status.leader, status.role, status.commit, status.applied)
+    (status.term, status.leader, status.role, status.commit, status.announced, status.applied)
 }
 
 /// The edge that gets a new connection: the one with the fewest connections. The lowest number wins a tie.

@@ -500,6 +500,20 @@ fn move_leader_times_out_if_the_target_never_becomes_leader() {
 }
 
 #[test]
+fn a_leader_begins_backups_and_hashes_after_its_announced_entries() {
+    let mut rig = Rig::new(3, 100);
+    let announced = Index(rig.index + 1);
+    rig.edge.turned(Status { announced, ..led_by(MEMBER, Role::Leader) }, &[]);
+    let calls = |rig: &mut Rig| Vec::from_iter(rig.answers().iter().map(|(call, _)| *call));
+    rig.ask(1, Query::Status);
+    rig.ask(2, Query::Defragment);
+    rig.ask(3, Query::HashKv { revision: 5 });
+    assert_eq!(calls(&mut rig), [1]);
+    rig.commit(put(3));
+    assert_eq!((0..10).flat_map(|_| calls(&mut rig)).collect::<Vec<_>>(), [2, 3]);
+}
+
+#[test]
 fn calls_beyond_the_limit_of_waiting_calls_are_refused() {
     let limits = Limits { pending_commands_max: 4, edge_slice_keys: 8, ..Limits::default() };
     let mut rig = Rig::with_limits(100, limits);

@@ -152,7 +152,7 @@ impl<'a> Continuation<'a> {
             let answers = &mut self.intake.calls.answers;
             match until {
                 Until::Cancelled(_) => {}
-                Until::TokenAssigned(_, unidentified) => self.dispatch(unidentified),
+                Until::Applied(_, unidentified) => self.dispatch(unidentified),
                 Until::LeaseApplied { call, .. } | Until::Compacted { call, .. } => {
                     answers.refuse(call, Rejection::Timeout);
                 }
@@ -173,7 +173,7 @@ impl<'a> Continuation<'a> {
         let answers = &mut self.intake.calls.answers;
         match until {
             Until::Cancelled(_) => {}
-            Until::TokenAssigned(_, unidentified) => self.dispatch(unidentified),
+            Until::Applied(_, unidentified) => self.dispatch(unidentified),
             Until::LeaseApplied { call, by, lease, .. } => {
                 self.intake.read(PendingRead { call, by, read: Read::LeaseKeys(lease) });
             }

@@ -41,9 +41,14 @@ pub(in crate::edge) struct Intake<'a> {
 }
 
 impl Intake<'_> {
-    /// Takes a query. It waits if this member has not applied the entry that assigns its token.
+    /// Takes a query. It waits if this member has not applied an entry that it needs.
     pub(crate) fn ask(&mut self, asked: CallQuery, inbox: &mut Vec<DriverInput>) {
-        match self.awaited_entry(&asked.by) {
+        // Operators choose the leader for backups and hashes because it has all acknowledged writes. But
+        // a follower may have acknowledged the announced entries already.
+        let is_of_all_data =
+            matches!(asked.query, Query::Defragment | Query::Hash | Query::HashKv { .. });
+        let announced = is_of_all_data.then(|| self.state.status().announced);
+        match self.awaited_entry(self.access.waits_for(&asked.by).max(announced)) {
             Some(entry) => {
                 let call = Unidentified::Ask(Box::new(asked), self.arrival.message_bytes);
                 self.calls.waits.await_token(self.state.now(), entry, call);
@@ -62,7 +67,8 @@ impl Intake<'_> {
         request: WatchRequest,
         by: &Credential,
     ) -> Result<Option<WatchRequest>, Rejection> {
-        let entry = self.calls.waits.entry_of_stream(stream).or_else(|| self.awaited_entry(by));
+        let earlier = self.calls.waits.entry_of_stream(stream);
+        let entry = earlier.or_else(|| self.awaited_entry(self.access.waits_for(by)));
         let Some(entry) = entry else { return Ok(Some(request)) };
         if !self.calls.waits.has_room_for_token() {
             return Err(Rejection::TooManyRequests);
@@ -72,9 +78,9 @@ impl Intake<'_> {
         Ok(None)
     }
 
-    /// The unapplied entry that assigns the caller's token. `None` if the call need not or may not wait.
-    fn awaited_entry(&self, by: &Credential) -> Option<Index> {
-        let entry = self.access.waits_for(by).filter(|entry| *entry > self.state.applied())?;
+    /// The entry that a call needs, unless it is applied, or the call may not wait.
+    fn awaited_entry(&self, needed: Option<Index>) -> Option<Index> {
+        let entry = needed.filter(|entry| *entry > self.state.applied())?;
         let may_wait = self.state.status().refusal().is_none();
         (may_wait && self.calls.waits.has_room_for_token()).then_some(entry)
     }

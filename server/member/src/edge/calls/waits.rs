@@ -29,8 +29,8 @@ use crate::edge::{CallQuery, EdgeConfig};
 
 /// The state that a call waits for, and what is needed to continue the call.
 pub(super) enum Until {
-    /// This member has applied the log entry that assigns the caller's token.
-    TokenAssigned(Index, Unidentified),
+    /// This member has applied the log entry that assigns the caller's token, or an announced one.
+    Applied(Index, Unidentified),
     /// This member has reached the applied index that the leader had when it answered about the lease.
     LeaseApplied {
         applied: Index,
@@ -62,7 +62,7 @@ pub(super) enum Unidentified {
 impl Until {
     pub(crate) fn is_met(&self, state: &MemberState) -> bool {
         match self {
-            Until::TokenAssigned(entry, _)
+            Until::Applied(entry, _)
             | Until::LeaseApplied { applied: entry, .. }
             | Until::Cancelled(entry) => *entry <= state.applied(),
             Until::Compacted { revision, .. } => *revision <= state.compacted(),
@@ -73,7 +73,7 @@ impl Until {
     /// The log entry that the call waits for, if any.
     fn entry(&self) -> Option<Index> {
         match self {
-            Until::TokenAssigned(entry, _)
+            Until::Applied(entry, _)
             | Until::LeaseApplied { applied: entry, .. }
             | Until::Cancelled(entry) => Some(*entry),
             Until::Compacted { .. } | Until::Leads { .. } => None,
@@ -83,8 +83,8 @@ impl Until {
     /// The waiting call. `None` for a request of a watch stream.
     fn call(&self) -> Option<StreamId> {
         match self {
-            Until::TokenAssigned(_, Unidentified::Ask(asked, _)) => Some(asked.call),
-            Until::TokenAssigned(_, Unidentified::Watch(..)) | Until::Cancelled(_) => None,
+            Until::Applied(_, Unidentified::Ask(asked, _)) => Some(asked.call),
+            Until::Applied(_, Unidentified::Watch(..)) | Until::Cancelled(_) => None,
             Until::LeaseApplied { call, .. }
             | Until::Compacted { call, .. }
             | Until::Leads { call, .. } => Some(*call),
@@ -123,20 +123,19 @@ impl Waits {
 
     /// Lets a call wait for the entry that assigns its token (law 2).
     pub(crate) fn await_token(&mut self, now: Instant, entry: Index, call: Unidentified) {
-        self.push(now + self.token_timeout, Until::TokenAssigned(entry, call));
+        self.push(now + self.token_timeout, Until::Applied(entry, call));
     }
 
     /// Whether one more call may wait for its token (law 4).
     pub(crate) fn has_room_for_token(&self) -> bool {
-        let waiting =
-            self.waits.iter().filter(|wait| matches!(wait.until, Until::TokenAssigned(..)));
+        let waiting = self.waits.iter().filter(|wait| matches!(wait.until, Until::Applied(..)));
         waiting.count() < self.token_waits_max
     }
 
     /// The entry that an earlier request of this watch stream waits for (law 3).
     pub(crate) fn entry_of_stream(&self, stream: WatchStreamId) -> Option<Index> {
         self.waits.iter().find_map(|wait| match wait.until {
-            Until::TokenAssigned(entry, Unidentified::Watch(waiting, ..)) if waiting == stream => {
+            Until::Applied(entry, Unidentified::Watch(waiting, ..)) if waiting == stream => {
                 Some(entry)
             }
             _ => None,
