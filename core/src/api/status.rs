@@ -23,7 +23,7 @@ pub struct Status {
     pub leader: Option<MemberId>,
     pub role: Role,
     pub commit: Index,
-    /// The last entry that this leader lets its followers commit. 0 if it does not lead.
+    /// Followers may commit up to this index before this leader does. It is 0 at other members.
     pub announced: Index,
     pub applied: Position,
     pub last: Position,

@@ -256,7 +256,7 @@ impl World {
         self.run_until_idle();
     }
 
-    /// Lets a member and its peers connect anew, and measure this round trip.
+    /// Sets the round trip that a member and its peers measure.
     pub(crate) fn move_away(&mut self, id: MemberId, round_trip: Duration, reconnects: bool) {
         self.run(round_trip);
         for (from, to) in self.others(id).into_iter().flat_map(|peer| [(id, peer), (peer, id)]) {

@@ -71,7 +71,7 @@ struct Shipment {
     chunk_bytes: usize,
     /// The bytes that were confirmed since the last tick.
     confirmed_bytes: usize,
-    /// The same between the last two ticks.
+    /// The bytes that were confirmed between the last two ticks.
     confirmed_before: usize,
     loss: LossProbe,
     /// The disk operation that reads a chunk, and the start of that chunk.

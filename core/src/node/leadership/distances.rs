@@ -44,7 +44,7 @@ pub(super) struct Peer {
     /// The least round trip on this connection.
     pub least_ever: Option<Duration>,
     flush: Duration,
-    /// Each answer has a weight of one eighth.
+    /// The moving average of `flush`.
     pub mean_flush: Duration,
     pub to_majority: Option<Duration>,
 }

@@ -50,7 +50,7 @@ impl Backups {
         }
         context.open(stream, Method::Snapshot, CallState::Backup(by.clone()));
         // A Defragment query serves as the check: it needs the same permission and has no effect.
-        // It also waits for an unapplied token, and for the entries that this leader has announced.
+        // It also waits until this member has applied the caller's login, and the entries that it has announced.
         let check = context.ask_internal(by, Query::Defragment);
         self.checks.insert(stream, check);
         self.owners.insert(check, stream);

@@ -43,8 +43,8 @@ pub(in crate::edge) struct Intake<'a> {
 impl Intake<'_> {
     /// Takes a query. It waits if this member has not applied an entry that it needs.
     pub(crate) fn ask(&mut self, asked: CallQuery, inbox: &mut Vec<DriverInput>) {
-        // Operators choose the leader for backups and hashes because it has all acknowledged writes. But
-        // a follower may have acknowledged the announced entries already.
+        // A backup or a hash at the leader must include all acknowledged writes. A follower may already
+        // have acknowledged those that the leader has announced. A backup begins with a Defragment query.
         let is_of_all_data =
             matches!(asked.query, Query::Defragment | Query::Hash | Query::HashKv { .. });
         let announced = is_of_all_data.then(|| self.state.status().announced);
