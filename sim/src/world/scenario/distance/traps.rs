@@ -80,7 +80,9 @@ impl Far<'_> {
     /// The first follower answers a write. Its acknowledgement is lost, and the other follower's is late.
     fn answer_unnoticed(&mut self, write: Query) -> Verdict {
         let [follower, other] = self.followers;
-        self.set_flushes(&[other], SECOND * 3);
+        // The flush must outlast the two seconds of the longest script. A read at that member may wait for
+        // three flushes, and these must fit into the request timeout.
+        self.set_flushes(&[other], MILLISECOND * 2_200);
         let call = self.call(follower, write);
         self.it.run_for(ROUND_TRIP / 4);
         self.it.world.cluster.cut(&[(follower, self.leader)]);
