@@ -43,6 +43,7 @@ impl Report {
 
     /// Adds the trace and the violations of a later run of the same seed. `name` names that run.
     pub fn add_verdict(&mut self, name: &str, next: Report) {
+        self.counts.later_runs += 1;
         self.trace = self.trace.rotate_left(1) ^ next.trace;
         let tell = |violation: Violation| {
             let what = format!("in {name}: {}", violation.what);
@@ -65,12 +66,7 @@ impl Report {
     /// The reason why a run without violations has still failed: it has tested too little.
     pub fn shortfall(&self) -> Option<String> {
         let counts = &self.counts;
-        if counts.events == 0
-            && (counts.two_histories > 0
-                || ["R23", "T3", "O3", "O6", "C1", "C3", "C4", "C5", "V7"]
-                    .iter()
-                    .any(|law| counts.compared.contains_key(law)))
-        {
+        if counts.events == 0 && counts.later_runs > 0 {
             return None; // only a law of a scripted run was wanted
         }
         let enough = [
