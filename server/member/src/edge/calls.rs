@@ -21,7 +21,7 @@
 //! Two handlers move calls between these parts. [`Intake`] puts a new call into its first state.
 //! [`Continuation`] takes waiting calls out of their states.
 //!
-//! Law 4 of the edge bounds the number of calls. The calls that wait for a token, and those with
+//! Law 4 of the edge bounds the number of calls. The deferred calls, and those with
 //! passwords, also have lower bounds of their own ([`waits`], [`super::login`]).
 //!
 //! Laws:

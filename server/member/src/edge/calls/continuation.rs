@@ -19,7 +19,7 @@ use holdfast_net::call::StreamId;
 use super::Calls;
 use super::intake::Intake;
 use super::requests::{OpenRequest, RequestPurpose, TimeToLiveCall};
-use super::waits::{Unidentified, Until};
+use super::waits::{Deferred, Until};
 use crate::driver::DriverInput;
 use crate::edge::inspection::Inspection;
 use crate::edge::login::Checked;
@@ -189,17 +189,17 @@ impl<'a> Continuation<'a> {
 
     /// Begins a call that has waited for the log entry of its token, whether the entry came or the
     /// wait timed out.
-    fn dispatch(&mut self, unidentified: Unidentified) {
+    fn dispatch(&mut self, unidentified: Deferred) {
         let intake = &mut self.intake;
         match unidentified {
-            Unidentified::Ask(asked, message_bytes) => {
+            Deferred::Ask(asked, message_bytes) => {
                 let mut inbox = intake.calls.requests.lend_deferred();
                 intake.arrival.message_bytes = message_bytes;
                 intake.dispatch(*asked, &mut inbox);
                 intake.arrival.message_bytes = 0;
                 intake.calls.requests.return_deferred(inbox);
             }
-            Unidentified::Watch(stream, request, by) => {
+            Deferred::Watch(stream, request, by) => {
                 self.watches.request(stream, request, &by, intake.access, intake.state.snapshot());
             }
         }

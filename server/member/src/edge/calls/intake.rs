@@ -22,7 +22,7 @@ use holdfast_net::call::StreamId;
 use super::Calls;
 use super::admission::{self, Decision};
 use super::requests::{RequestPurpose, TimeToLiveCall};
-use super::waits::{Unidentified, Until};
+use super::waits::{Deferred, Until};
 use crate::auth::{Caller, Credential};
 use crate::driver::DriverInput;
 use crate::edge::access::Access;
@@ -50,8 +50,8 @@ impl Intake<'_> {
         let announced = is_of_all_data.then(|| self.state.status().announced);
         match self.awaited_entry(self.access.waits_for(&asked.by).max(announced)) {
             Some(entry) => {
-                let call = Unidentified::Ask(Box::new(asked), self.arrival.message_bytes);
-                self.calls.waits.await_token(self.state.now(), entry, call);
+                let call = Deferred::Ask(Box::new(asked), self.arrival.message_bytes);
+                self.calls.waits.defer(self.state.now(), entry, call);
             }
             None => self.dispatch(asked, inbox),
         }
@@ -70,11 +70,11 @@ impl Intake<'_> {
         let earlier = self.calls.waits.entry_of_stream(stream);
         let entry = earlier.or_else(|| self.awaited_entry(self.access.waits_for(by)));
         let Some(entry) = entry else { return Ok(Some(request)) };
-        if !self.calls.waits.has_room_for_token() {
+        if !self.calls.waits.can_defer() {
             return Err(Rejection::TooManyRequests);
         }
-        let call = Unidentified::Watch(stream, request, by.clone());
-        self.calls.waits.await_token(self.state.now(), entry, call);
+        let call = Deferred::Watch(stream, request, by.clone());
+        self.calls.waits.defer(self.state.now(), entry, call);
         Ok(None)
     }
 
@@ -82,7 +82,7 @@ impl Intake<'_> {
     fn awaited_entry(&self, needed: Option<Index>) -> Option<Index> {
         let entry = needed.filter(|entry| *entry > self.state.applied())?;
         let may_wait = self.state.status().refusal().is_none();
-        (may_wait && self.calls.waits.has_room_for_token()).then_some(entry)
+        (may_wait && self.calls.waits.can_defer()).then_some(entry)
     }
 
     /// Takes a query whose caller can be identified.

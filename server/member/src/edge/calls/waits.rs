@@ -2,12 +2,12 @@
 //!
 //! Laws:
 //!  1. Calls that can continue at the same time do so in the order in which they began to wait.
-//!  2. A call waits for the log entry that assigns its token no longer than the request timeout.
-//!     Then its token is checked by the state that this member has.
+//!  2. A call may need an entry before it begins: the one that assigns its token, or an announced one.
+//!     It waits no longer than the request timeout. Then it begins with the state that this member has.
 //!  3. The requests of one watch stream keep their order: if one waits for its token, the later
 //!     ones wait behind it.
-//!  4. The number of calls that wait for a token is bounded, because each may hold as much memory
-//!     as a request. Further calls are checked at once.
+//!  4. The number of such deferred calls is bounded, because each may hold as much memory as a request.
+//!     Further calls begin at once.
 //!
 //! Worked example: a client logs in on member 1 and sends a call to member 3, which is behind.
 //! Member 3 continues the call when it has applied the login.
@@ -30,7 +30,7 @@ use crate::edge::{CallQuery, EdgeConfig};
 /// The state that a call waits for, and what is needed to continue the call.
 pub(super) enum Until {
     /// This member has applied the log entry that assigns the caller's token, or an announced one.
-    Applied(Index, Unidentified),
+    Applied(Index, Deferred),
     /// This member has reached the applied index that the leader had when it answered about the lease.
     LeaseApplied {
         applied: Index,
@@ -52,8 +52,8 @@ pub(super) enum Until {
     Cancelled(Index),
 }
 
-/// A query or a request for a watch whose caller cannot be identified yet.
-pub(super) enum Unidentified {
+/// A query or a request for a watch that has not begun yet.
+pub(super) enum Deferred {
     /// The query, and the length of its message.
     Ask(Box<CallQuery>, usize),
     Watch(WatchStreamId, WatchRequest, Credential),
@@ -83,8 +83,8 @@ impl Until {
     /// The waiting call. `None` for a request of a watch stream.
     fn call(&self) -> Option<StreamId> {
         match self {
-            Until::Applied(_, Unidentified::Ask(asked, _)) => Some(asked.call),
-            Until::Applied(_, Unidentified::Watch(..)) | Until::Cancelled(_) => None,
+            Until::Applied(_, Deferred::Ask(asked, _)) => Some(asked.call),
+            Until::Applied(_, Deferred::Watch(..)) | Until::Cancelled(_) => None,
             Until::LeaseApplied { call, .. }
             | Until::Compacted { call, .. }
             | Until::Leads { call, .. } => Some(*call),
@@ -100,16 +100,16 @@ struct Wait {
 /// The calls that wait for a state, in the order in which they began to wait.
 pub(super) struct Waits {
     waits: Vec<Wait>,
-    token_timeout: Duration,
-    token_waits_max: usize,
+    deferral_timeout: Duration,
+    deferred_max: usize,
 }
 
 impl Waits {
     pub(super) fn new(config: &EdgeConfig) -> Waits {
         Waits {
             waits: Vec::new(),
-            token_timeout: config.limits.request_timeout,
-            token_waits_max: config.auth.waiting_max,
+            deferral_timeout: config.limits.request_timeout,
+            deferred_max: config.auth.waiting_max,
         }
     }
 
@@ -121,23 +121,21 @@ impl Waits {
         self.waits.push(Wait { deadline, until });
     }
 
-    /// Lets a call wait for the entry that assigns its token (law 2).
-    pub(crate) fn await_token(&mut self, now: Instant, entry: Index, call: Unidentified) {
-        self.push(now + self.token_timeout, Until::Applied(entry, call));
+    /// Lets a call wait for an entry before it begins (law 2).
+    pub(crate) fn defer(&mut self, now: Instant, entry: Index, call: Deferred) {
+        self.push(now + self.deferral_timeout, Until::Applied(entry, call));
     }
 
-    /// Whether one more call may wait for its token (law 4).
-    pub(crate) fn has_room_for_token(&self) -> bool {
+    /// Whether one more call may be deferred (law 4).
+    pub(crate) fn can_defer(&self) -> bool {
         let waiting = self.waits.iter().filter(|wait| matches!(wait.until, Until::Applied(..)));
-        waiting.count() < self.token_waits_max
+        waiting.count() < self.deferred_max
     }
 
     /// The entry that an earlier request of this watch stream waits for (law 3).
     pub(crate) fn entry_of_stream(&self, stream: WatchStreamId) -> Option<Index> {
         self.waits.iter().find_map(|wait| match wait.until {
-            Until::Applied(entry, Unidentified::Watch(waiting, ..)) if waiting == stream => {
-                Some(entry)
-            }
+            Until::Applied(entry, Deferred::Watch(waiting, ..)) if waiting == stream => Some(entry),
             _ => None,
         })
     }
