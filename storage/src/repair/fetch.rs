@@ -122,10 +122,15 @@ impl Fetcher {
         pausing.for_each(|gap| gap.phase = Phase::Pausing(0));
     }
 
-    /// Begins the repair of the damaged block `number`.
+    /// Begins the repair of the damaged block `number`, unless it is under way for a file in use.
     pub(super) fn add(&mut self, file: Weak<Sealed>, number: usize, work: &mut Work) {
         let Some(held) = file.upgrade() else { return };
         let Some(gap) = held.gaps.get(number) else { return };
+        let is_same = |fetch: &Fetch| fetch.number == number && fetch.file.ptr_eq(&file);
+        self.gaps.retain(|fetch| fetch.is_used || !is_same(fetch));
+        if self.gaps.iter().any(is_same) {
+            return;
+        }
         self.search.0 = None;
         self.gaps.push(Fetch {
             file,

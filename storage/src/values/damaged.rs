@@ -38,6 +38,13 @@ impl Sealed {
         gap
     }
 
+    /// Tells the engine again about all known gaps.
+    pub(crate) fn report_gaps(self: &Arc<Self>, source: &Source) {
+        for (number, _) in self.gaps.all() {
+            source.findings.push(Finding::Block(Arc::downgrade(self), number));
+        }
+    }
+
     /// The range of revisions that block `number` can contain.
     pub(crate) fn revisions(&self, number: usize) -> Range<RevSub> {
         let first = |number: usize| self.footer.blocks.get(number).map(|block| block.first);

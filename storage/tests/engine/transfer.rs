@@ -12,6 +12,7 @@ use super::model::Model;
 use super::rig::{Rig, meta};
 
 mod discarding;
+mod repairs;
 mod restarts;
 mod window;
 
