@@ -92,7 +92,8 @@ impl Injection<'_> {
         let (world, host) = (self.world, self.host);
         let last = world.committed();
         let has_last = host.visit(move |driver| rules::has_on_disk(driver, last)).await;
-        let has_all = has_last == Some(true) && world.committed() == last;
+        let has_all =
+            has_last == Some(true) && world.committed() == last && !host.disk().has_lost_log_file();
         let Some(member) = host.member().filter(|_| has_all && self.may_be_forced()) else {
             return;
         };
