@@ -219,14 +219,17 @@ impl Operator<'_> {
         // A larger number would put the revision ahead of the clock, where BACKUP.md promises less.
         let bump = [Some(0), Some(100)].get(self.rng.below(10) as usize).copied().flatten();
         let like = Some(self.side).filter(|_| bump.is_none());
-        let side = self.ledger.borrow_mut().begin_side(like, backup.keys.clone());
+        let ledger = self.ledger;
+        let begin_side = || ledger.borrow_mut().begin_side(like, backup.keys.clone());
         let is_rolling = hosts.len() == HOSTS && self.rng.chance(30);
         if !is_rolling {
             self.stop_all().await;
         }
         if self.rng.chance(25) {
-            self.interrupt_restore(backup, hosts, side, bump).await;
+            // This restore may end before the power fails. The next one then gives up its writes.
+            self.interrupt_restore(backup, hosts, begin_side(), bump).await;
         }
+        let side = begin_side();
         for host in hosts {
             self.restore_member(backup, *host, (hosts, side), bump).await?;
             self.start(*host).await;
