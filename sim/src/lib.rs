@@ -38,6 +38,7 @@ pub mod shared {
     pub use crate::traffic::http2::token_of;
     pub use crate::traffic::requests::is_write;
     pub use crate::world::archive::bucket::{Bucket, snapshot_file};
+    pub use crate::world::committed_log::discarding;
     pub use crate::world::scenario::{put, quiet, runs};
 }
 

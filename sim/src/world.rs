@@ -35,7 +35,7 @@ use scenario::runs;
 
 pub(crate) mod archive;
 mod boot;
-mod committed_log;
+pub(crate) mod committed_log;
 #[cfg(test)]
 mod damage;
 mod flood;

@@ -70,19 +70,10 @@ impl World {
         }
     }
 
-    /// Treats a member that has discarded its state like a damaged one: the checkers skip its state
-    /// until it has a new one.
     pub(super) fn observe_discarding(&mut self, member: usize, driver: &Driver) {
         let slot = &mut self.cluster[member];
-        if driver.output.facts.iter().any(|fact| matches!(fact, Fact::StateDiscarded { .. })) {
-            slot.has_discarded_state = true;
-            self.cx.see(&Seen::Damaged { member });
-        } else if slot.has_discarded_state && !driver.node().lacks_state() {
-            slot.has_discarded_state = false;
-            if !slot.is_damaged {
-                self.cx.see(&Seen::Healed { member });
-            }
-        }
+        let seen = discarding(member, driver, &mut slot.has_discarded_state, slot.is_damaged);
+        seen.iter().for_each(|seen| self.cx.see(seen));
     }
 
     /// Shows the checkers the state of a leader at the end of its turn.
@@ -163,4 +154,20 @@ impl World {
             self.cx.see(&Seen::Committed { id, who, op, step, at });
         }
     }
+}
+
+/// Treats a member that has discarded its state like a damaged one: the checkers skip its state
+/// until it has a new one. Returns what they must see after this turn.
+pub fn discarding(
+    member: usize,
+    driver: &Driver,
+    has_discarded: &mut bool,
+    is_damaged: bool,
+) -> Option<Seen<'static>> {
+    if driver.output.facts.iter().any(|fact| matches!(fact, Fact::StateDiscarded { .. })) {
+        *has_discarded = true;
+        return Some(Seen::Damaged { member });
+    }
+    let is_over = !driver.node().lacks_state() && std::mem::take(has_discarded);
+    (is_over && !is_damaged).then_some(Seen::Healed { member })
 }

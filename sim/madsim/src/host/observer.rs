@@ -16,7 +16,7 @@ use holdfast_core::node::fact::Fact;
 use holdfast_member::driver::{Driver, DriverInput, DriverOrder};
 use holdfast_member::telemetry::observer::Observer;
 use holdfast_sim::laws::Seen;
-use holdfast_sim::shared::{MemberLog, commands_of, is_write};
+use holdfast_sim::shared::{MemberLog, commands_of, discarding, is_write};
 
 use super::edges::Edges;
 use crate::world::host_state::Host;
@@ -57,6 +57,11 @@ impl Observer for SimObserver {
         let disk = self.host().disk();
         let terms = MemberLog { driver, disk: &disk };
         output.facts.iter().for_each(|fact| self.take_fact(fact, &terms));
+        let seen = {
+            let state = &mut *self.host().state.borrow_mut();
+            discarding(member, driver, &mut state.has_discarded_state, state.is_damaged)
+        };
+        seen.iter().for_each(|seen| world.see(seen));
         if let Status { role: Role::Leader, term, commit, .. } = output.status {
             let durable = driver.node().durable_last().index;
             world.see(&Seen::Leads { member, term, commit, durable, terms: &terms });

@@ -63,6 +63,8 @@ pub(crate) struct HostState {
     pub is_failing: bool,
     /// Whether a fault has damaged the member's files, and they are not repaired yet.
     pub is_damaged: bool,
+    /// Whether the member has removed its state to make room, and has no snapshot yet.
+    pub has_discarded_state: bool,
     /// Whether the disk is lost, and no member with a new id has started here since.
     pub is_wiped: bool,
 }
@@ -102,6 +104,7 @@ impl Host {
             is_full: false,
             is_failing: false,
             is_damaged: false,
+            has_discarded_state: false,
             is_wiped: false,
         };
         let (clock, state) = (Rc::new(RefCell::new(clock)), RefCell::new(state));
