@@ -226,7 +226,8 @@ impl Engine {
         self.forget_discarded_state();
         let Staged { meta, manifest, tree, value_files, held, .. } = staged;
         let values = Values::sealed(self.state.values.source.anew(), value_files);
-        // A checkpoint may have replaced a damaged file during the transfer, and ended its repair.
+        // The snapshot reuses local files. One of them may be damaged although its repair has ended,
+        // because a checkpoint replaced it during the transfer.
         values.sealed.iter().for_each(|file| file.report_gaps(&values.source));
         let pair = self.durable.pair.other();
         let durable = Durable::new(new.superblock, pair, &manifest, values.sealed.clone(), &held);

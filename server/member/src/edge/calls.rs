@@ -3,8 +3,8 @@
 //! The list shows what a call can wait for, the part that holds the call meanwhile, and when the
 //! wait ends at the latest:
 //!
-//!  * the log entry that assigns its token ([`Waits`]): after the request timeout. Then the token
-//!    is checked by the state that this member has.
+//!  * a log entry that it needs before it begins ([`Waits`]): after the request timeout. Such a call
+//!    is *deferred*.
 //!  * its admission among the writes of all clients ([`Admission`]): after the request timeout.
 //!  * the next request for a read index ([`Requests`]): when the next turn begins.
 //!  * the driver's answer to its request ([`Requests`]): an election timeout after the deadline of

@@ -1,4 +1,4 @@
-//! Tests a transfer beside the repair of a value file that the snapshot shares with the receiver.
+//! Tests that a damaged value file is still repaired if an arriving snapshot reuses that file.
 
 use super::*;
 
@@ -17,7 +17,7 @@ impl Pair {
         }
     }
 
-    /// Lets the receiver write a checkpoint of one more batch.
+    /// Writes a checkpoint at the receiver, which rewrites a damaged file once its records are fetched.
     fn save_receiver(&mut self, rng: &mut Rng) {
         self.rigs[1].absorb(rng);
         self.rigs[1].save(Reclaim::SmallFiles);

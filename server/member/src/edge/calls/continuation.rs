@@ -152,7 +152,7 @@ impl<'a> Continuation<'a> {
             let answers = &mut self.intake.calls.answers;
             match until {
                 Until::Cancelled(_) => {}
-                Until::Applied(_, unidentified) => self.dispatch(unidentified),
+                Until::Applied(_, call) => self.dispatch(call),
                 Until::LeaseApplied { call, .. } | Until::Compacted { call, .. } => {
                     answers.refuse(call, Rejection::Timeout);
                 }
@@ -173,7 +173,7 @@ impl<'a> Continuation<'a> {
         let answers = &mut self.intake.calls.answers;
         match until {
             Until::Cancelled(_) => {}
-            Until::Applied(_, unidentified) => self.dispatch(unidentified),
+            Until::Applied(_, call) => self.dispatch(call),
             Until::LeaseApplied { call, by, lease, .. } => {
                 self.intake.read(PendingRead { call, by, read: Read::LeaseKeys(lease) });
             }
@@ -187,11 +187,11 @@ impl<'a> Continuation<'a> {
         }
     }
 
-    /// Begins a call that has waited for the log entry of its token, whether the entry came or the
+    /// Begins a call that has waited for a log entry, whether the entry came or the
     /// wait timed out.
-    fn dispatch(&mut self, unidentified: Deferred) {
+    fn dispatch(&mut self, call: Deferred) {
         let intake = &mut self.intake;
-        match unidentified {
+        match call {
             Deferred::Ask(asked, message_bytes) => {
                 let mut inbox = intake.calls.requests.lend_deferred();
                 intake.arrival.message_bytes = message_bytes;

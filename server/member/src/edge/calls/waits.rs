@@ -2,11 +2,12 @@
 //!
 //! Laws:
 //!  1. Calls that can continue at the same time do so in the order in which they began to wait.
-//!  2. A call may need an entry before it begins: the one that assigns its token, or an announced one.
-//!     It waits no longer than the request timeout. Then it begins with the state that this member has.
+//!  2. A call is *deferred* until this member has applied an entry that it needs. That is the caller's
+//!     login, or for a backup or a hash, a write that a follower may have acknowledged. After the request
+//!     timeout, the call begins without that entry.
 //!  3. The requests of one watch stream keep their order: if one waits for its token, the later
 //!     ones wait behind it.
-//!  4. The number of such deferred calls is bounded, because each may hold as much memory as a request.
+//!  4. The number of deferred calls is bounded, because each may hold as much memory as a request.
 //!     Further calls begin at once.
 //!
 //! Worked example: a client logs in on member 1 and sends a call to member 3, which is behind.
