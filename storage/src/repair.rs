@@ -201,12 +201,14 @@ impl Repairs {
         while let Ok(outcome) = self.outcomes.try_recv() {
             self.take(outcome, context);
         }
+        let mut blocks = Vec::new();
         for finding in context.state.values().source.findings.take() {
             match finding {
-                Finding::Block(file, number) => self.fetcher.add(file, number, &mut self.work),
+                Finding::Block(file, number) => blocks.push((file, number)),
                 Finding::File(file, fault) => self.note_file(file, fault),
             }
         }
+        self.fetcher.add(blocks, &mut self.work);
         let is_used = |name: &FileName| context.files.iter().any(|file| file.file().name == *name);
         let replaced =
             self.files.extract_if(.., |name, _| *name != Superblock::file() && !is_used(name));

@@ -122,15 +122,29 @@ impl Fetcher {
         pausing.for_each(|gap| gap.phase = Phase::Pausing(0));
     }
 
-    /// Begins the repair of the damaged block `number`, unless it is under way for a file in use.
-    pub(super) fn add(&mut self, file: Weak<Sealed>, number: usize, work: &mut Work) {
-        let Some(held) = file.upgrade() else { return };
-        let Some(gap) = held.gaps.get(number) else { return };
-        let is_same = |fetch: &Fetch| fetch.number == number && fetch.file.ptr_eq(&file);
-        self.gaps.retain(|fetch| fetch.is_used || !is_same(fetch));
-        if self.gaps.iter().any(is_same) {
+    /// Begins the repair of damaged blocks, except those that are being repaired in a file in use.
+    pub(super) fn add(&mut self, blocks: Vec<(Weak<Sealed>, usize)>, work: &mut Work) {
+        if blocks.is_empty() {
             return;
         }
+        let mut new: BTreeSet<_> = blocks.iter().map(|(file, at)| (file.as_ptr(), *at)).collect();
+        self.gaps.retain(|fetch| {
+            let block = (fetch.file.as_ptr(), fetch.number);
+            if fetch.is_used {
+                new.remove(&block);
+            }
+            !new.contains(&block)
+        });
+        for (file, number) in blocks {
+            if new.remove(&(file.as_ptr(), number)) {
+                self.begin(file, number, work);
+            }
+        }
+    }
+
+    fn begin(&mut self, file: Weak<Sealed>, number: usize, work: &mut Work) {
+        let Some(held) = file.upgrade() else { return };
+        let Some(gap) = held.gaps.get(number) else { return };
         self.search.0 = None;
         self.gaps.push(Fetch {
             file,
