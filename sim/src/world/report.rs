@@ -43,7 +43,6 @@ impl Report {
 
     /// Adds the trace and the violations of a later run of the same seed. `name` names that run.
     pub fn add_verdict(&mut self, name: &str, next: Report) {
-        self.counts.later_runs += 1;
         self.trace = self.trace.rotate_left(1) ^ next.trace;
         let tell = |violation: Violation| {
             let what = format!("in {name}: {}", violation.what);
@@ -66,8 +65,8 @@ impl Report {
     /// The reason why a run without violations has still failed: it has tested too little.
     pub fn shortfall(&self) -> Option<String> {
         let counts = &self.counts;
-        if counts.events == 0 && counts.later_runs > 0 {
-            return None; // only a law of a scripted run was wanted
+        if counts.events == 0 && counts.compared.values().any(|times| *times > 0) {
+            return None; // only a law of a scripted run was wanted, and that run has compared something
         }
         let enough = [
             ("simulated seconds", counts.simulated.as_secs(), 60),
