@@ -34,14 +34,14 @@ use holdfast_archive::name::Timeline;
 use holdfast_archive::time::Time;
 use holdfast_core::api::request::Raise;
 use holdfast_core::api::response::Member;
-use holdfast_core::id::{Position, Revision};
+use holdfast_core::id::{ClusterId, MemberId, Position, Revision};
 use holdfast_core::machine::raise;
 use holdfast_core::store::{Cause, View};
 use holdfast_member::archive::wall_clock;
-use holdfast_member::restore::{NewState, Progress, end};
+use holdfast_member::restore::{NewState, Progress, end, import_snapshot};
 use holdfast_settings::config::{Config, ids};
 use holdfast_storage::disk::FileOptions;
-use holdfast_storage::engine::EngineIdentity;
+use holdfast_storage::engine::{EngineIdentity, Import};
 
 use crate::datadir::cause::{advised, unfit};
 use crate::datadir::layout::Layout;
@@ -190,6 +190,35 @@ fn make(
     end(store)?;
     Ok(Restored { members, revision, records, timeline, raised_to, time, is_next_undated })
 }
+
+/// Imports a snapshot into `folder`, only to read its keys.
+///
+/// # Errors
+/// The snapshot is damaged, or the disk fails.
+pub fn unpack_snapshot(
+    path: &Path,
+    skip_hash_check: bool,
+    folder: &Path,
+    progress: &mut Progress<'_>,
+) -> Result<Import, Cause> {
+    let file = open_snapshot(path)?;
+    if !skip_hash_check {
+        holdfast_member::restore::check(&file, path)?;
+    }
+    let mut store = scratch_store(folder)?;
+    import_snapshot(&file, &SCRATCH_STATE, &mut store, progress)?;
+    Ok(store)
+}
+
+/// An empty store in a new folder. No member starts from it, so it is not flushed.
+fn scratch_store(folder: &Path) -> Result<Import, Cause> {
+    let disk = Arc::new(DataDir::prepare(folder)?.open(FileOptions { no_fsync: true })?);
+    let identity = EngineIdentity { cluster: ClusterId(1), member: MemberId(1) };
+    Volumes::begin_import(disk, identity, RESTORED_AT)
+}
+
+const SCRATCH_STATE: NewState<'static> =
+    NewState { at: RESTORED_AT, members: &[], removed: &[], bump: None };
 
 /// Whether a directory is empty or missing.
 fn is_free(path: &Path) -> bool {

@@ -73,6 +73,30 @@ pub fn decode(value: &[u8], secrets: Secrets) -> Option<Object> {
     })
 }
 
+/// The fields of an object's metadata that decide whether Kubernetes keeps the object.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Ownership {
+    pub uid: String,
+    /// The uids of its owners. The garbage collector deletes an object whose owners are all missing.
+    pub owners: Vec<String>,
+    pub has_namespace: bool,
+    /// Whether it has a `deletionTimestamp`.
+    pub is_being_deleted: bool,
+}
+
+/// Reads the metadata of a stored value. Returns `None` if it is not a Kubernetes object, or is encrypted.
+pub fn ownership(value: &[u8]) -> Option<Ownership> {
+    let fields = read(&value[..value.len().min(INPUT_BYTES_MAX)], &mut Budget::new())?;
+    let metadata = fields.get("metadata")?;
+    let uid = |of: &Value| of["uid"].as_str().unwrap_or_default().to_owned();
+    Some(Ownership {
+        uid: uid(metadata),
+        owners: metadata["ownerReferences"].as_array().into_iter().flatten().map(uid).collect(),
+        has_namespace: metadata["namespace"].as_str().is_some_and(|name| !name.is_empty()),
+        is_being_deleted: metadata["deletionTimestamp"].is_string(),
+    })
+}
+
 fn read(value: &[u8], budget: &mut Budget) -> Option<Map<String, Value>> {
     if let Some(envelope) = value.strip_prefix(b"k8s\0") {
         return Some(protobuf::object(envelope, budget));

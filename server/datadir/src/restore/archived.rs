@@ -9,7 +9,6 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, Read, Write};
 use std::path::Path;
 use std::rc::Rc;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
@@ -19,22 +18,19 @@ use holdfast_archive::inventory::{Inventory, Object, Plan, Stretch, Target};
 use holdfast_archive::log_object::LogObject;
 use holdfast_archive::name::{Content, Timeline};
 use holdfast_archive::time::Time;
-use holdfast_core::id::{ClusterId, Index, MemberId, Position, Revision};
+use holdfast_core::id::{ClusterId, Index, Position, Revision};
 use holdfast_core::limits::Limits;
 use holdfast_core::store::Cause;
 use holdfast_etcdfile::State;
-use holdfast_member::restore::replay::{Logs, ReplayError, Until};
-use holdfast_member::restore::{NewState, Progress, check, damaged, take_base};
-use holdfast_storage::disk::FileOptions;
-use holdfast_storage::engine::{EngineIdentity, Import};
+use holdfast_member::restore::replay::{Logs, Observer, ReplayError, Until};
+use holdfast_member::restore::{Progress, check, damaged, take_base};
+use holdfast_storage::engine::Import;
 use tokio::runtime::Runtime;
 
-use super::RESTORED_AT;
+use super::{RESTORED_AT, SCRATCH_STATE, scratch_store};
 use crate::archive::keys::SecretKeys;
 use crate::archive::location::{ArchiveLocation, Folder, Found};
-use crate::datadir::DataDir;
 use crate::datadir::cause::{failed, unfit};
-use crate::datadir::volumes::Volumes;
 
 mod readable;
 
@@ -213,14 +209,10 @@ impl Archived {
         folder: &Path,
         progress: &mut Progress<'_>,
     ) -> Result<RestoredState, Cause> {
-        let directory = DataDir::prepare(folder)?;
-        let disk = Arc::new(directory.open(FileOptions { no_fsync: true })?);
-        let identity = EngineIdentity { cluster: ClusterId(1), member: MemberId(1) };
-        let mut store = Volumes::begin_import(disk, identity, RESTORED_AT)?;
+        let mut store = scratch_store(folder)?;
         let file = self.base(base, folder, progress)?;
         check(&file, Path::new(&base.name.to_string()))?;
-        let new_state = NewState { at: RESTORED_AT, members: &[], removed: &[], bump: None };
-        let (_, state) = take_base(&file, &new_state, &mut store, progress)?;
+        let (_, state) = take_base(&file, &SCRATCH_STATE, &mut store, progress)?;
         Ok(RestoredState { store, state })
     }
 
@@ -372,8 +364,29 @@ impl RestoredState {
         (until, is_strict): (Until, bool),
         (limits, progress): (&Limits, &mut Progress<'_>),
     ) -> Result<(Position, Time, Option<Revision>), ReplayError> {
-        let logs = Logs { segment: &|log| archived.log_object(log), plan, until };
+        let segment = &|log: &Object| archived.log_object(log);
+        let logs = Logs { segment, plan, until, observer: &|_, _, _| Ok(()) };
         logs.replay((limits, RESTORED_AT, is_strict), &self.state, &mut self.store, progress)
+    }
+
+    /// Applies the log after the snapshot, and shows each revision to `observer`. The log may end before
+    /// `until`.
+    ///
+    /// # Errors
+    /// A log object is damaged, the disk fails, or the observer fails.
+    pub fn observe_log(
+        &mut self,
+        archived: &Archived,
+        (plan, until): (&Plan, Until),
+        observer: &Observer<'_>,
+        progress: &mut Progress<'_>,
+    ) -> Result<(), Cause> {
+        let logs = Logs { segment: &|log| archived.log_object(log), plan, until, observer };
+        let settings = (&Limits::default(), RESTORED_AT, true);
+        match logs.replay(settings, &self.state, &mut self.store, progress) {
+            Ok(_) | Err(ReplayError::Absent(_)) => Ok(()),
+            Err(ReplayError::Other(why)) => Err(why),
+        }
     }
 }
 

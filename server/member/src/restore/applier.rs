@@ -3,7 +3,7 @@
 
 use holdfast_core::api::alarm::AlarmOp;
 use holdfast_core::api::request::{Identity, Op};
-use holdfast_core::api::response::Alarm;
+use holdfast_core::api::response::{Alarm, Event};
 use holdfast_core::entry::command::Command;
 use holdfast_core::id::{Incarnation, MemberId, Position, RequestId};
 use holdfast_core::limits::Limits;
@@ -30,6 +30,11 @@ impl<'a, S: Store> Applier<'a, S> {
 
     pub fn store(&self) -> &S {
         self.store
+    }
+
+    /// The changes of keys that the last request has made.
+    pub(super) fn events(&self) -> &[Event] {
+        &self.applied.events
     }
 
     /// Applies a request. Returns whether it succeeded. A refused request changes nothing, as in

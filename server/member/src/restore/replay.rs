@@ -14,17 +14,19 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use holdfast_archive::chain::Chain;
 use holdfast_archive::inventory::{Object, Plan};
 use holdfast_archive::log_object::{Dated, LogObject};
 use holdfast_archive::time::Time;
 use holdfast_core::api::request::{LeaseNote, Op};
+use holdfast_core::api::response::Event;
 use holdfast_core::entry::{EntryKind, codec};
 use holdfast_core::id::{Index, LeaseId, Position, Revision};
 use holdfast_core::limits::Limits;
 use holdfast_core::machine;
 use holdfast_core::mvcc::skipped::Skipped;
-use holdfast_core::store::{Cause, FaultKind, Store};
+use holdfast_core::store::{Cause, FaultKind, Store, View};
 use holdfast_etcdfile::State;
 
 use super::applier::Applier;
@@ -36,6 +38,40 @@ pub struct Logs<'a> {
     /// The log objects, and the snapshot.
     pub plan: &'a Plan,
     pub until: Until,
+    pub observer: &'a Observer<'a>,
+}
+
+/// Is called for each new revision, with its changes and the state after them. An error ends the replay.
+pub type Observer<'a> = dyn Fn(Origin, &[Event], &dyn View) -> Result<(), Cause> + 'a;
+
+/// When, by whom and why a revision was made.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Origin {
+    pub time: Time,
+    /// Empty while authentication is off, and for the cluster's own requests.
+    pub user: Bytes,
+    pub reason: Reason,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reason {
+    /// A client's put, delete or transaction.
+    Write,
+    LeaseRevoked(LeaseId),
+    LeaseExpired(LeaseId),
+    /// A forced start has put keys again ([`machine::raise`]).
+    Raise,
+}
+
+impl Reason {
+    fn of(op: &Op) -> Reason {
+        match *op {
+            Op::LeaseRevoke { id } => Reason::LeaseRevoked(id),
+            Op::LeaseExpire { id, .. } => Reason::LeaseExpired(id),
+            Op::Raise(_) => Reason::Raise,
+            _ => Reason::Write,
+        }
+    }
 }
 
 impl Logs<'_> {
@@ -49,7 +85,7 @@ impl Logs<'_> {
         store: &mut impl Store,
         progress: &mut Progress<'_>,
     ) -> Result<(Position, Time, Option<Revision>), ReplayError> {
-        let Logs { segment: read_log_object, plan, until } = *self;
+        let Logs { segment: read_log_object, plan, until, observer } = *self;
         let base = plan.base.name.end();
         if (state.consistent_index, state.term) != (base.at.index.0, base.at.term.0) {
             let why = format!("{}: its index and term do not match its name", plan.base.name);
@@ -59,6 +95,7 @@ impl Logs<'_> {
         applier.raise_alarms(state)?;
         let mut replay = LogReplay {
             until,
+            observer,
             last: base.at,
             time: base.time,
             granted: BTreeMap::new(),
@@ -126,8 +163,9 @@ pub enum Until {
     Revision(Revision),
 }
 
-struct LogReplay {
+struct LogReplay<'a> {
     until: Until,
+    observer: &'a Observer<'a>,
     /// The last entry that is applied, or that the snapshot contains.
     last: Position,
     /// The time of the entry `last`.
@@ -141,7 +179,7 @@ struct LogReplay {
     forked_after: Option<Revision>,
 }
 
-impl LogReplay {
+impl LogReplay<'_> {
     /// Applies a log object. Returns whether the wanted moment is reached.
     ///
     /// # Errors
@@ -221,7 +259,12 @@ impl LogReplay {
                 Op::LeaseGrant { id, .. } => Some(id),
                 _ => None,
             };
+            let user = command.identity.user.clone();
+            let origin = Origin { time: self.time, user, reason: Reason::of(&op) };
             let is_done = applier.apply(command.identity, op)?;
+            if !applier.events().is_empty() {
+                (self.observer)(origin, applier.events(), applier.store())?;
+            }
             if let Some(lease) = lease.filter(|_| is_done) {
                 self.granted.insert(lease, entry.at.index);
             }

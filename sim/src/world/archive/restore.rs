@@ -186,7 +186,7 @@ pub(super) fn replay(
     let mut store = MemoryStore::default();
     let (_, state) = take_base(&base, &place, &mut store, &mut |_, _| ())?;
     let log_object = |log: &Object| log_object(objects, log);
-    let logs = Logs { segment: &log_object, plan, until };
+    let logs = Logs { segment: &log_object, plan, until, observer: &|_, _, _| Ok(()) };
     logs.replay((limits, at, true), &state, &mut store, &mut |_, _| ()).map_err(Cause::from)?;
     Ok(store)
 }
