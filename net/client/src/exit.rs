@@ -21,6 +21,10 @@ impl Exit {
     pub const INTERRUPTED: i32 = 5;
     /// The answer could not be written.
     pub const IO: i32 = 6;
+    /// An undo leaves out some of its keys.
+    pub const SOME_UNDONE: i32 = 7;
+    /// An undo leaves out all of its keys, or finds none.
+    pub const NONE_UNDONE: i32 = 8;
     /// The operands do not fit the command.
     pub const BAD_ARGS: i32 = 128;
     /// A signal ended the command that was run under a lock.

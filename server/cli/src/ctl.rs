@@ -21,6 +21,7 @@ pub mod from_flags;
 pub mod json;
 
 pub mod lookup;
+mod past;
 pub mod print;
 pub mod settings;
 
@@ -33,6 +34,7 @@ use holdfast_client::API_VERSION;
 use holdfast_client::exit::Exit;
 use holdfast_net::wire::SERVER_VERSION;
 use holdfast_settings::go_notation;
+use tokio::runtime::Runtime;
 
 use command_line::{Action, Invocation, Parsed};
 use commands::{auth, check, cluster, kv, lease, lock, maintenance, member, mirror, txn, watch};
@@ -109,6 +111,8 @@ fn perform(session: Session) -> Result<(), Exit> {
             complain(&command_line::root_usage());
             return Ok(());
         }
+        Action::History => return with_event_loop(|events| past::history::run(session, events))?,
+        Action::Undo => return with_event_loop(|events| past::undo::run(session, events))?,
         _ => {}
     }
     block_on(perform_async(session))?
@@ -116,10 +120,15 @@ fn perform(session: Session) -> Result<(), Exit> {
 
 /// Runs a command on an event loop of its own.
 pub(crate) fn block_on<T>(command: impl Future<Output = T>) -> Result<T, Exit> {
+    with_event_loop(|runtime| runtime.block_on(command))
+}
+
+/// Runs a command that also blocks. It enters the event loop for its calls to the cluster.
+fn with_event_loop<T>(command: impl FnOnce(&Runtime) -> T) -> Result<T, Exit> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime =
         runtime.map_err(|cause| Exit::error(format!("starting the event loop: {cause}")))?;
-    let result = runtime.block_on(command);
+    let result = command(&runtime);
     // A thread that waits for the standard input or for the system's resolver must not delay the exit.
     runtime.shutdown_background();
     Ok(result)
@@ -193,6 +202,7 @@ async fn perform_async(session: Session) -> Result<(), Exit> {
         Action::MakeMirror => mirror::run(session).await,
         Action::Downgrade(action) => maintenance::downgrade(session, action).await,
         Action::Version | Action::Options | Action::Completion | Action::Help => Ok(()),
+        Action::History | Action::Undo => Ok(()),
     }
 }
 

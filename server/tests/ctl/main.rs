@@ -14,6 +14,7 @@ mod lock;
 mod members;
 mod mirror;
 mod pages;
+mod past;
 mod progress;
 mod sizes;
 mod unreached;

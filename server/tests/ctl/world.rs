@@ -215,6 +215,10 @@ impl Running {
         (0..count).map(|_| self.line()).collect()
     }
 
+    pub(crate) fn has_ended(&mut self) -> bool {
+        self.child.try_wait().expect("it can be waited for").is_some()
+    }
+
     pub(crate) fn terminate(&self) {
         self.signal(Signal::TERM);
     }

@@ -89,6 +89,8 @@ pub enum Action {
     Top,
     /// Serves the console on this machine.
     Console,
+    History,
+    Undo,
 }
 
 /// A command or a group of commands. `A` tells its tool what to do.

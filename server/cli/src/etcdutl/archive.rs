@@ -6,8 +6,7 @@
 
 use std::fs;
 use std::io::Write;
-use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::path::PathBuf;
 
 use holdfast_archive::catalog::Catalog;
 use holdfast_archive::inventory::{Inventory, Object, Plan, Target};
@@ -19,7 +18,6 @@ use holdfast_core::store::View;
 use holdfast_datadir::archive::keys::OTHER_KEYS;
 use holdfast_datadir::restore::archived::{Archived, RestoredState};
 use holdfast_etcdfile::State;
-use holdfast_host::start::supervisor;
 use holdfast_member::backup::state;
 use holdfast_member::restore::replay::Until;
 use holdfast_tls::secrets::hidden;
@@ -27,9 +25,10 @@ use serde_json::{Value, json};
 
 use super::Failure;
 use super::line::Line;
-use super::restore::Bar;
+use crate::bar::Bar;
 use crate::ctl::flags::Flags;
 use crate::ctl::print::Format;
+use crate::work_dir::WorkDir;
 
 mod list;
 
@@ -76,11 +75,6 @@ impl Report {
 pub(super) fn verify(line: &Line) -> Result<String, Failure> {
     let (is_json, mut report) = (is_json(line)?, Report::default());
     let verified = verify_timelines(&line.flags, &mut report);
-    if verified.is_err() && IS_INTERRUPTED.load(Ordering::Acquire) {
-        // The check has failed because its files are being removed. The other thread ends the
-        // process.
-        std::thread::park();
-    }
     let Report { text, snapshots, gaps } = report;
     let has_gaps =
         format!("the archive has gaps: {gaps}. All moments outside of them can be restored.");
@@ -111,7 +105,7 @@ fn verify_timelines(flags: &Flags, report: &mut Report) -> Result<(), String> {
     let (newest, _) = restored.or(newest).ok_or("there is no snapshot in the archive yet")?;
     let rivals = catalog.rivals(newest, Target::Newest);
     let timelines = timelines.filter(|(one, _)| is_whole || *one == newest || rivals.contains(one));
-    let work = WorkDir::new(flags.path("work-dir").map_or_else(std::env::temp_dir, Into::into))?;
+    let work = WorkDir::new(flags.path("work-dir"))?;
     let mut bar = Bar::new();
     for (timeline, all) in timelines {
         report.text += &head(catalog, timeline);
@@ -129,21 +123,7 @@ fn verify_timelines(flags: &Flags, report: &mut Report) -> Result<(), String> {
     Ok(())
 }
 
-/// A directory for copies of the data.
-struct WorkDir(PathBuf);
-
 impl WorkDir {
-    fn new(parent: PathBuf) -> Result<WorkDir, String> {
-        let folder = parent.join(format!("holdfast-verify-{}", std::process::id()));
-        fs::create_dir(&folder).map_err(|error| {
-            format!("cannot make {}: {error}; choose another --work-dir", folder.display())
-        })?;
-        let interrupted = folder.clone();
-        // An error is ignored: without this thread, the folder is left behind only after an interrupt.
-        drop(std::thread::Builder::new().spawn(move || remove_when_interrupted(&interrupted)));
-        Ok(WorkDir(folder))
-    }
-
     /// Restores the snapshots of a timeline from the index `first` on, and the log after them.
     fn verify(
         &self,
@@ -182,29 +162,10 @@ impl WorkDir {
         base: &Object,
         bar: &mut Bar,
     ) -> Result<Restored, String> {
-        let folder = self.0.join(base.name.end().to_string());
+        let folder = self.path().join(base.name.end().to_string());
         let state = archived.restore(base, &folder, &mut |done, total| bar.show(done, total))?;
         Ok(Restored { state, folder })
     }
-}
-
-impl Drop for WorkDir {
-    fn drop(&mut self) {
-        // If this fails, the files stay in a directory for temporary files.
-        let _ = fs::remove_dir_all(&self.0);
-    }
-}
-
-static IS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
-
-/// Removes the copies at Ctrl-C or SIGTERM, because they may have gigabytes. Then ends the process.
-fn remove_when_interrupted(folder: &Path) {
-    let Ok(number) = supervisor::run(async |mut signals| Ok(signals.next().await)) else { return };
-    IS_INTERRUPTED.store(true, Ordering::Release);
-    // The other thread may add a file meanwhile, so one attempt may not be enough.
-    let is_removed = || fs::remove_dir_all(folder).is_ok() || !folder.exists();
-    let _ = (0..100).any(|_| is_removed());
-    std::process::exit(128 + number)
 }
 
 struct Restored {

@@ -1,6 +1,4 @@
-//! The command `snapshot restore`: its flags, a progress bar, and the final message.
-
-use std::io::{self, IsTerminal, Write};
+//! The command `snapshot restore`: its flags and its final message.
 
 use holdfast_archive::inventory::Target;
 use holdfast_archive::name::Timeline;
@@ -16,6 +14,7 @@ use holdfast_telemetry::logging::report_step;
 
 use super::Failure;
 use super::line::{Line, with_usage};
+use crate::bar::Bar;
 use crate::ctl::flags::{Flags, invalid};
 
 /// The flags that choose what is restored from an archive.
@@ -149,33 +148,3 @@ pub(super) fn report(order: &Order<'_>, restored: &Restored) -> String {
 
 const UNDATED: &str = "warning: the next change comes from an earlier release, and was dated when it \
                        was archived: it may be older than the wanted time\n";
-
-/// A progress bar, shown only on a terminal.
-pub(super) struct Bar {
-    shown: Option<u64>,
-    is_terminal: bool,
-}
-
-impl Bar {
-    pub(super) fn new() -> Bar {
-        Bar { shown: None, is_terminal: io::stderr().is_terminal() }
-    }
-
-    pub(super) fn show(&mut self, done: u64, total: u64) {
-        let percent = done.saturating_mul(100) / total.max(1);
-        if !self.is_terminal || self.shown == Some(percent) {
-            return;
-        }
-        self.shown = Some(percent);
-        let bar = "#".repeat((percent / 4) as usize);
-        let (done, total) = (go_notation::size(done), go_notation::size(total));
-        // The command goes on if the bar cannot be shown.
-        let _ = write!(io::stderr(), "\r[{bar:25}] {percent:3} %  {done} of {total}   ");
-    }
-
-    pub(super) fn end(&mut self) {
-        if self.shown.is_some() {
-            let _ = writeln!(io::stderr());
-        }
-    }
-}

@@ -10,6 +10,7 @@ use holdfast_net::proto::etcdserverpb::downgrade_request::DowngradeAction;
 
 use super::{Action, Command, NAME, group, leaf};
 use crate::ctl::flags::{Flag, Flags, Kind};
+use crate::ctl::past;
 
 /// The flags that a line of input may have in an interactive watch.
 pub(crate) fn watch_flags() -> Flags {
@@ -18,7 +19,10 @@ pub(crate) fn watch_flags() -> Flags {
 
 /// The top-level commands, grouped by purpose for the main help text.
 pub(crate) const SECTIONS: [(&str, &[&str]); 5] = [
-    ("Key-value commands", &["compaction", "del", "get", "lease", "put", "txn", "watch"]),
+    (
+        "Key-value commands",
+        &["compaction", "del", "get", "history", "lease", "put", "txn", "undo", "watch"],
+    ),
     (
         "Cluster maintenance commands",
         &[
@@ -83,7 +87,8 @@ const COMMANDS: &[Command] = &[
     ),
     group("endpoint", "Asks single endpoints", CLUSTER_FLAGS, ENDPOINT),
     leaf("get", "[options] <key> [range_end]", "Reads a key or a range", GET_FLAGS, Action::Get),
-    leaf("help", "[command]", "Shows the page of a command", NONE, Action::Help),
+    leaf("help", "[command]", "Shows the page of a command", NONE, Action::Help).or("h"),
+    past::HISTORY,
     group("lease", "Makes, renews and ends leases", NONE, LEASE),
     leaf(
         "lock",
@@ -103,7 +108,8 @@ const COMMANDS: &[Command] = &[
     group("member", "Looks after the members", NONE, MEMBER),
     leaf("move-leader", "<name or id>", "Hands leadership over", NONE, Action::MoveLeader),
     group("role", "Makes roles, and says what they may do", NONE, ROLE),
-    group("user", "Makes users, and grants them roles", NONE, USER),
+    group("user", "Makes users, and grants them roles", NONE, USER).or("u"),
+    past::UNDO,
     leaf("options", "", "Lists the options of every command", NONE, Action::Options),
     leaf(
         "put",
