@@ -123,6 +123,13 @@ test("values have their formats, and two versions have a difference", async () =
   assert.deepEqual([await texts("del"), await texts("ins")], [['  "on": true'], ['  "on": "{,}"']]);
 });
 
+test("the page of a key has its history command, quoted for a shell", async () => {
+  await open("key", { key: "/app/config" });
+  await sees("holdfast ctl history --diff /app/config", card("Versions"));
+  await open("key", { key: "-it's $(a)\\x0a" });
+  await sees("holdfast ctl history --diff -- $'-it\\'s $(a)\\x0a'", card("Versions"));
+});
+
 test("the values of a Secret reach the browser only on request", async () => {
   const yaml = readFileSync(new URL("../../kubernetes-yaml/tests/fixtures/secret.yaml", import.meta.url), "utf8");
   const [, secret] = /^ {2}password: (\S+)/m.exec(yaml);

@@ -92,9 +92,16 @@ export function keyPage(query, signal) {
   versions.refresh().then(show);
   const cards = [
     card("Value", [facts, fold, secret, exports], content),
-    card("Versions", newest > 0 && `up to revision ${format.count(newest)}`, versions.root, end),
+    card("Versions", newest > 0 && `up to revision ${format.count(newest)}`, versions.root, end, historyCommand(key)),
   ];
   return [breadcrumbs(key), element("div", "split wide-first", cards)];
+}
+
+/** The command that shows all changes of a key. The console writes special bytes as bash does. @param {string} key */
+function historyCommand(key) {
+  const word = /^[\w/.:=@+,-]+$/.test(key) ? key : `$'${key.replaceAll("'", "\\'")}'`;
+  const command = element("code", "", `holdfast ctl history --diff ${key.startsWith("-") ? "-- " : ""}${word}`);
+  return element("div", "padded", command, detail("This shows each change. With an archive, --from adds times and users."));
 }
 
 /** Returns what to tell the user. `navigator.clipboard` would need TLS or loopback. @param {Value} value */
