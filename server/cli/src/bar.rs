@@ -14,14 +14,19 @@ impl Bar {
         Bar { shown: None, is_terminal: io::stderr().is_terminal() }
     }
 
+    /// Shows how many bytes are done.
     pub(crate) fn show(&mut self, done: u64, total: u64) {
+        self.show_as(done, total, go_notation::size);
+    }
+
+    pub(crate) fn show_as(&mut self, done: u64, total: u64, text: fn(u64) -> String) {
         let percent = done.saturating_mul(100) / total.max(1);
         if !self.is_terminal || self.shown == Some(percent) {
             return;
         }
         self.shown = Some(percent);
         let bar = "#".repeat((percent / 4) as usize);
-        let (done, total) = (go_notation::size(done), go_notation::size(total));
+        let (done, total) = (text(done), text(total));
         // The command goes on if the bar cannot be shown.
         let _ = write!(io::stderr(), "\r[{bar:25}] {percent:3} %  {done} of {total}   ");
     }

@@ -4,7 +4,7 @@
 //! closes. The copies may have gigabytes, and they are not encrypted.
 
 use std::fs::{self, Permissions};
-use std::io::{IsTerminal, stderr};
+use std::io::{IsTerminal, stderr, stdout};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -51,9 +51,10 @@ impl Drop for WorkDir {
 
 fn remove_when_interrupted(folder: &Path) {
     let Ok(number) = supervisor::run(async |mut signals| {
-        // A handler would end a command under `nohup`, too. But that has no terminal as its standard error.
-        let hangup = SignalKind::hangup();
-        let Some(Ok(mut hangups)) = stderr().is_terminal().then(|| signal(hangup)) else {
+        // A handler would end a command under `nohup`, too. But that writes to no terminal.
+        let (hangup, has_terminal) =
+            (SignalKind::hangup(), stdout().is_terminal() || stderr().is_terminal());
+        let Some(Ok(mut hangups)) = has_terminal.then(|| signal(hangup)) else {
             return Ok(signals.next().await);
         };
         tokio::select! {
@@ -63,6 +64,10 @@ fn remove_when_interrupted(folder: &Path) {
     }) else {
         return;
     };
+    // A command that goes on without its directory handles the signals itself.
+    if !folder.exists() {
+        return;
+    }
     IS_INTERRUPTED.store(true, Ordering::Release);
     // The other thread may add a file meanwhile, so one attempt may not be enough.
     let is_removed = || fs::remove_dir_all(folder).is_ok() || !folder.exists();

@@ -94,7 +94,7 @@ fn an_undo_can_be_undone_and_splits_itself_for_the_limits_of_the_member() {
     let large = "x".repeat(2000);
     write(&cluster, &[&format!("put /a {large}"), &format!("put /b {large}"), "del / --prefix"]);
     assert_has(&cluster.run("undo 4"), 0, &["To bring back: 2 keys\n  /a\n  /b\n", "Add --yes"]);
-    assert_has(&cluster.run("undo 4 --yes"), 0, &["not atomic", "holdfast ctl undo 5-6\n"]);
+    assert_has(&cluster.run("undo 4 --yes"), 0, &["not atomic", "this run, undo 5-6\n"]);
     assert_has(
         &cluster.run("undo 4 --yes"),
         0,
@@ -147,6 +147,14 @@ fn a_snapshot_gives_only_the_missing_keys() {
 }
 
 #[test]
+fn a_full_store_and_a_mistaken_operand_get_their_own_advice() {
+    let cluster = Cluster::start_with("past-full", 1, &["--quota-backend-bytes=150000".to_owned()]);
+    write(&cluster, &[&format!("put /a {}", "x".repeat(100_000)), "del /a"]);
+    assert_has(&cluster.run("undo 2 3 --yes"), 8, &["for the key \"3\" (without --prefix)"]);
+    assert_has(&cluster.run("undo 3 --yes"), 1, &["not finished", "Do not compact"]);
+}
+
+#[test]
 fn the_history_of_a_quiet_key_ends_on_a_compacted_cluster() {
     let cluster = Cluster::start("past-quiet", 1);
     write(&cluster, &["put /a 1", "put /b 1", "put /b 2", "compact 3"]);
@@ -184,7 +192,7 @@ fn an_encrypted_archive_is_read_across_a_gap() {
         &["\n2-3             unknown: the archive lacks", "deleted /a\n", "put /b\n"],
     );
     assert_has(&run("history --revisions 2"), 0, &["unknown: the archive lacks"]);
-    assert_has(&run("undo 3-4 --yes"), 1, &["revision 2-3 cannot be undone"]);
+    assert_has(&run("undo 3-4 --yes"), 1, &["revision 2-3 is missing"]);
     assert_has(
         &archived.cluster.run(&format!("undo 4 {}", archived.from())),
         1,

@@ -143,8 +143,8 @@ pub(super) const UNDO: Command = leaf(
 The revisions look like 12, 12-20 or 12,15-20. A key that was written since stays as it is. A key whose lease has ended
 is left out. After an interruption, the same command finishes the work.
 
-The exit code is 0 if all keys are as before, 7 if some are, and 8 if none is. Without --yes, it tells the same about
-the plan. etcdctl does not have this command.",
+The exit code is 0 if all keys are as before, 7 if some are, and 8 if none is or nothing was found. Without --yes, it
+tells the same about the plan. etcdctl does not have this command.",
 );
 
 const PREFIX: Flag = Flag::switch("prefix", "all keys that start with the given one");

@@ -150,9 +150,9 @@ impl Leases {
 /// Adds the remedy to an error about permissions.
 pub(super) fn advised(exit: Exit) -> Exit {
     match exit.sentence() {
-        denied if denied.ends_with(Rejection::PermissionDenied.text()) => {
-            Exit::error(format!("{denied}: name only keys that this user may use, with --prefix"))
-        }
+        denied if denied.ends_with(Rejection::PermissionDenied.text()) => Exit::error(format!(
+            "{denied}: history reads all selected keys, and undo also writes them. Select fewer with --prefix, or use another user"
+        )),
         _ => exit,
     }
 }

@@ -152,7 +152,7 @@ impl Page<'_> {
 
     fn end(&self) {
         if !self.has_changes {
-            complain("No change was found. Without --prefix, a key stands only for itself.\n");
+            complain(&format!("No change was found for {}.\n", self.selection.describe()));
         }
         if !self.has_origins {
             complain("A cluster keeps no times and no users. An archive does: add --from URL.\n");

@@ -9,12 +9,12 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use holdfast_archive::time::Time;
 use holdfast_client::exit::Exit;
-use holdfast_core::api::key_range::KeyRange;
+use holdfast_core::api::key_range::{KeyRange, RangeEnd};
 use holdfast_kubernetes_yaml::ownership;
 use holdfast_member::archive::wall_clock;
 use holdfast_member::restore::replay::Origin;
 use holdfast_net::proto::mvccpb::KeyValue;
-use holdfast_settings::go_notation::{parse_duration, quote};
+use holdfast_settings::go_notation::{parse_duration, quote, quote_bytes};
 
 use crate::ctl::commands::kv::under;
 use crate::ctl::flags::Flags;
@@ -65,6 +65,20 @@ impl Selection {
             only_deletes: false,
             has_values: true,
         })
+    }
+
+    /// The selected keys in words. So a word that was taken for a key by mistake is noticed.
+    pub(super) fn describe(&self) -> String {
+        let key = quote_bytes(&self.span.0);
+        let keys = match self.range.end {
+            RangeEnd::Single => format!("the key {key} (without --prefix)"),
+            _ if self.span == under(b"") => "any key".to_owned(),
+            _ => format!("the keys that start with {key}"),
+        };
+        let part = |words, name: &Option<Vec<u8>>| {
+            name.as_ref().map_or(String::new(), |name| format!(" {words} {}", quote_bytes(name)))
+        };
+        keys + &part("in the namespace", &self.namespace) + &part("by the user", &self.user)
     }
 
     /// Whether a key is selected. Kubernetes stores an object under `…/NAMESPACE/NAME`, and a namespace

@@ -17,15 +17,21 @@ mod report;
 mod sources;
 mod writer;
 
+use std::cell::Cell;
+use std::pin::pin;
+use std::time::Duration;
+
 use holdfast_client::exit::Exit;
+use holdfast_host::start::supervisor::Signals;
 use tokio::runtime::Runtime;
+use tokio::time::timeout;
 
 use super::archive::Archive;
 use super::selection::{OPEN, Revisions, Selection};
 use super::{cluster, is_json, refuse_flags};
 use crate::ctl::client::Client;
 use crate::ctl::flags::Flags;
-use crate::ctl::{Session, say};
+use crate::ctl::{Session, complain, say};
 use report::Report;
 
 pub(in crate::ctl) fn run(mut session: Session, runtime: &Runtime) -> Result<(), Exit> {
@@ -47,11 +53,31 @@ pub(in crate::ctl) fn run(mut session: Session, runtime: &Runtime) -> Result<(),
         }
         (None, None) => runtime.block_on(sources::cluster(&client, &selection))?,
     };
+    if plan.keys.is_empty() {
+        complain(&format!("Nothing to undo was found for {}.\n", selection.describe()));
+    }
     let mut report = Report::new(flags.switch("yes"));
-    let written = runtime.block_on(writer::carry_out(plan, &client, &selection, &mut report));
+    let written = runtime.block_on(until_interrupted(async |is_stopped| {
+        writer::carry_out(plan, (&client, is_stopped), &selection, &mut report).await
+    }));
     report.is_finished = written.is_ok();
     say(if is_json { report.json() } else { report.text(flags.switch("keys")) }.as_bytes())?;
     written.and_then(|()| report.exit())
+}
+
+/// At Ctrl-C or SIGTERM, tells `work` to stop, and gives it a moment. So the report has its last transaction.
+async fn until_interrupted(
+    work: impl AsyncFnOnce(&Cell<bool>) -> Result<(), Exit>,
+) -> Result<(), Exit> {
+    let (mut signals, is_stopped) = (Signals::listen().map_err(Exit::error)?, Cell::new(false));
+    let mut work = pin!(work(&is_stopped));
+    let number = tokio::select! {
+        done = &mut work => return done,
+        number = signals.next() => number,
+    };
+    is_stopped.set(true);
+    let _ = timeout(Duration::from_secs(2), work).await;
+    Err(Exit::silent(128 + number))
 }
 
 fn select(flags: &Flags, operands: &[Vec<u8>]) -> Result<Selection, Exit> {
@@ -75,7 +101,8 @@ fn select(flags: &Flags, operands: &[Vec<u8>]) -> Result<Selection, Exit> {
     let Some((revisions, keys)) = operands.split_first() else {
         return Err(Exit::bad_args("name the revisions to undo: `history` lists them"));
     };
-    match Revisions::parse(&String::from_utf8_lossy(revisions))? {
+    let parsed = Revisions::parse(&String::from_utf8_lossy(revisions));
+    match parsed.map_err(|exit| Exit::bad_args(format!("{}, before the key", exit.sentence())))? {
         // An open range would take in changes that were made after the operator has read the plan.
         open if open.last() == OPEN => {
             Err(Exit::bad_args("name the last revision to undo, as in 12-20"))

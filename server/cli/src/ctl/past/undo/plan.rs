@@ -12,7 +12,7 @@ use bytes::Bytes;
 use holdfast_client::exit::Exit;
 use holdfast_net::proto::mvccpb::KeyValue;
 
-use crate::ctl::past::selection::{Revisions, Selection};
+use crate::ctl::past::selection::{OPEN, Revisions, Selection};
 use crate::ctl::past::{Item, KeyChange, Unknown};
 
 #[derive(Default)]
@@ -107,8 +107,14 @@ impl Plan {
 }
 
 fn lacking(revisions: &Revisions, why: &str) -> Exit {
+    let advice = match revisions.last() {
+        OPEN => "Wait a few seconds, or leave out --from",
+        _ => {
+            "An archive (--from URL) keeps changes after a compaction. A snapshot (--snapshot FILE --prefix KEY) \
+              can bring back deleted keys"
+        }
+    };
     Exit::error(format!(
-        "revision {revisions} cannot be undone: {why}. An archive (--from URL) has a change after a few seconds, \
-         and keeps it after a compaction. A snapshot (--snapshot FILE --prefix KEY) can bring back deleted keys"
+        "nothing is undone, because revision {revisions} is missing: {why}. {advice}"
     ))
 }

@@ -127,7 +127,7 @@ impl Report {
         }
         let (written, doubtful) = (set_of(&self.revisions), set_of(&self.doubtful_revisions));
         if !written.is_empty() {
-            lines.push(format!("To reverse this run: holdfast ctl undo {written}"));
+            lines.push(format!("To reverse this run, undo {written}"));
         }
         if !doubtful.is_empty() {
             lines.push(format!("An answer was lost. This run has probably written revision {doubtful}, which `history` can show."));
@@ -138,11 +138,10 @@ impl Report {
 
     fn conclusion(&self) -> Option<&'static str> {
         Some(match (self.is_finished, self.is_writing) {
-            (false, true) => "The undo is not finished. The same command continues it.",
-            (false, false) => "The plan is not complete. Nothing was changed.",
-            _ if self.keys.is_empty() => {
-                "Nothing to undo was found. Without --prefix, a key stands only for itself."
+            (false, true) => {
+                "The undo is not finished. The same command continues it, unless a compaction takes the changes."
             }
+            (false, false) => "The plan is not complete. Nothing was changed.",
             _ if self.keys.range(..Outcome::AsBefore).next().is_none() => "Nothing was changed.",
             (true, false) => "Nothing was changed. Add --yes to do this.",
             (true, true) => return None,

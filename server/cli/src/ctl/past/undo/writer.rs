@@ -12,6 +12,7 @@
 //! Worked example: another client puts a key between the read and the write. The transaction writes
 //! nothing. The batch is read again, and is written without that key.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -30,20 +31,27 @@ use tonic::Code;
 use super::kinship;
 use super::plan::{Plan, Wish};
 use super::report::{Outcome, Report};
+use crate::bar::Bar;
 use crate::ctl::client::Client;
 use crate::ctl::past::cluster::{self, Feed, Leases, PATIENCE};
+use crate::ctl::past::keys;
 use crate::ctl::past::selection::{Revisions, Selection};
 
 /// The default limits of a member admit a batch of this size. A batch is halved if they are lower.
 const BATCH_KEYS: usize = 128;
 const BATCH_BYTES: usize = 1 << 20;
 
+/// The usual remedy for a full store would destroy the values that the undo needs.
+const FULL: &str = "Do not compact up to the undone revisions, because that drops the earlier values. Raise \
+                    --quota-backend-bytes, or compact only to the revision before them";
+
 const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(100);
 
-/// Enters each key of the plan into the report, and writes it unless the report is only a plan.
+/// Enters each key of the plan into the report, and writes it unless the report is only a plan. Ends
+/// early once `is_stopped` is set.
 pub(super) async fn carry_out(
     mut plan: Plan,
-    client: &Client,
+    (client, is_stopped): (&Client, &Cell<bool>),
     selection: &Selection,
     report: &mut Report,
 ) -> Result<(), Exit> {
@@ -67,7 +75,13 @@ pub(super) async fn carry_out(
         batch_keys: BATCH_KEYS,
         report,
     };
-    let written = writer.write_all(&order).await;
+    let mut bar = Bar::new();
+    let progress = |left: usize| {
+        bar.show_as((order.len() - left) as u64, order.len() as u64, |count| keys(count as usize));
+        !is_stopped.get()
+    };
+    let written = writer.write_all(&order, progress).await;
+    bar.clear();
     writer.report.unknown = Revisions::of(writer.plan.unknown);
     written
 }
@@ -99,9 +113,14 @@ impl From<Failure> for Setback {
 }
 
 impl Writer<'_> {
-    async fn write_all(&mut self, mut keys: &[Bytes]) -> Result<(), Exit> {
+    /// `goes_on` gets the number of keys that are left, and decides whether the next batch begins.
+    async fn write_all(
+        &mut self,
+        mut keys: &[Bytes],
+        mut goes_on: impl FnMut(usize) -> bool,
+    ) -> Result<(), Exit> {
         let mut advanced_at = Instant::now();
-        while !keys.is_empty() {
+        while !keys.is_empty() && goes_on(keys.len()) {
             let batch = self.next_batch(keys);
             match self.attempt(batch).await {
                 Ok(()) => {}
@@ -121,6 +140,9 @@ impl Writer<'_> {
                     continue;
                 }
                 Err(Setback::Overtaken) => continue,
+                Err(Setback::Call(failure)) if failure.is(Rejection::NoSpace) => {
+                    return Err(failure.exit(Exit::ERROR, |why| format!("{why}. {FULL}")));
+                }
                 Err(Setback::Call(failure)) => return Err(cluster::advised(failure.into())),
                 Err(Setback::Final(exit)) => return Err(exit),
             }
