@@ -4,9 +4,11 @@
 //! children. Objects without a namespace come first, because namespaces and the definitions of custom
 //! resources are among them. Other values come last, because they may be encrypted children.
 //!
-//! Worked example: the order is Namespace, Deployment, ReplicaSet, Pod.
+//! Owners come late within their generation, so that controllers have little time to replace their children.
+//!
+//! Worked example: the order is Namespace, ConfigMap, Deployment, ReplicaSet, Pod.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use holdfast_kubernetes_yaml::{Ownership, ownership};
@@ -28,10 +30,10 @@ pub(super) fn order(plan: &Plan) -> (Vec<Bytes>, usize) {
             depths.insert(&object.uid, deepest.map_or(0, |depth| depth + 1));
         }
     }
-    let rank = |object: &Option<Ownership>| {
-        object
-            .as_ref()
-            .map_or((usize::MAX, true), |object| (depths[&object.uid[..]], object.has_namespace))
+    let owners: BTreeSet<&String> = known().flat_map(|object| &object.owners).collect();
+    let rank = |object: &Option<Ownership>| match object {
+        Some(it) => (depths[&it.uid[..]], it.has_namespace, owners.contains(&it.uid)),
+        None => (usize::MAX, true, true),
     };
     let mut ranked: Vec<_> = objects.iter().map(rank).zip(plan.keys.keys().cloned()).collect();
     ranked.sort_by_key(|(rank, _)| *rank);
