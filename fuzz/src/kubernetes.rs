@@ -1,6 +1,6 @@
 //! Decodes Kubernetes objects, and checks the output with an independent YAML parser.
 
-use holdfast_kubernetes_yaml::{Secrets, decode};
+use holdfast_kubernetes_yaml::{Secrets, decode, ownership};
 use saphyr_parser::{Event, Parser};
 use serde_json::json;
 
@@ -10,6 +10,7 @@ pub fn kubernetes(data: &[u8]) {
     if hidden.as_ref().is_none_or(|object| !object.has_hidden_values) {
         assert_eq!(hidden, shown, "an object says if something is hidden");
     }
+    assert!(shown.is_some() || ownership(data).is_none(), "only an object has owners");
     for object in hidden.iter().chain(&shown) {
         scalars(&object.yaml);
     }

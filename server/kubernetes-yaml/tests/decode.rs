@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use holdfast_kubernetes_yaml::{Object, Secrets, decode};
+use holdfast_kubernetes_yaml::{Object, Secrets, decode, ownership};
 use serde_json::json;
 
 const POD: &[u8] = include_bytes!("fixtures/pod.bin");
@@ -147,4 +147,18 @@ fn depth_and_size_are_bounded() {
     for yaml in [shown(&many_containers), shown(indented_lines.as_bytes())] {
         assert!(yaml.starts_with("# This object is too large") && yaml.len() <= 4 << 20);
     }
+}
+
+#[test]
+fn the_owners_and_the_deletion_of_an_object_are_read_from_protobuf() {
+    let pod = ownership(POD).expect("it is an object");
+    assert_eq!(pod.uid, "04671911-e74a-451b-a2ee-8a09483c3361");
+    assert!(pod.has_namespace && pod.owners.is_empty() && !pod.is_being_deleted, "{pod:?}");
+    // In ObjectMeta, field 9 is the time of the deletion, and field 13 an owner.
+    let metadata = [field(9, &[8, 1]), field(13, &field(4, b"owner"))].concat();
+    let child = ownership(&stored("v1", "Pod", &field(1, &metadata))).expect("it is an object");
+    assert!(
+        !child.has_namespace && child.owners == ["owner"] && child.is_being_deleted,
+        "{child:?}"
+    );
 }

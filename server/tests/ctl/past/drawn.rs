@@ -290,10 +290,16 @@ impl World {
         let start = || Running::start(&Vec::from_iter(line.split_whitespace()));
         let (mut running, mut others, mut left) = (start(), BTreeMap::new(), 4);
         while !running.has_ended() {
-            let Ok(verdict) = requests.recv_timeout(Duration::from_millis(5)) else { continue };
-            let key = format!("{prefix}{}", KEYS[self.rng.below(7) as usize]);
-            let kind = if left > 0 { self.rng.below(12) } else { u64::MAX };
-            left -= i32::from(kind < 5);
+            let Ok((request, verdict)) = requests.recv_timeout(Duration::from_millis(5)) else {
+                continue;
+            };
+            let mut keys = KEYS.map(|key| format!("{prefix}{key}"));
+            keys.rotate_left(self.rng.below(7) as usize);
+            let key = keys.iter().find(|key| request.contains(*key)).unwrap_or(&keys[0]).clone();
+            // Only a few interruptions are allowed, so that the undo ends.
+            let kind =
+                Some(self.rng.below(12)).filter(|kind| *kind < 3 || left > 0).unwrap_or(u64::MAX);
+            left -= i32::from(kind == 3 || kind == 4);
             match kind {
                 0 | 1 if !others.contains_key(&key) => {
                     assert_has(&self.run("alice", &format!("put {key} other"), ""), 0, &[]);
@@ -318,9 +324,12 @@ impl World {
     }
 }
 
+/// A request as text, and the channel that says whether its answer shall be lost.
+type Question = (String, Sender<bool>);
+
 /// Listens for clients of a member. Before each request that names `prefix`, it asks whether the answer
 /// shall be lost.
-fn relay(member: String, prefix: &str) -> (String, Receiver<Sender<bool>>) {
+fn relay(member: String, prefix: &str) -> (String, Receiver<Question>) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let (address, (ask, requests)) =
         (listener.local_addr().expect("it is bound").to_string(), channel());
@@ -338,7 +347,7 @@ fn forward(
     mut client: TcpStream,
     member: &str,
     prefix: &str,
-    ask: &Sender<Sender<bool>>,
+    ask: &Sender<Question>,
 ) -> std::io::Result<()> {
     let mut member = TcpStream::connect(member)?;
     member.set_nodelay(true).and(client.set_nodelay(true))?;
@@ -347,8 +356,11 @@ fn forward(
     let mut bytes = [0; 1 << 16];
     while let length @ 1.. = client.read(&mut bytes)? {
         let (verdict, is_lost) = channel();
-        let is_named = String::from_utf8_lossy(&bytes[..length]).contains(prefix);
-        if is_named && ask.send(verdict).is_ok() && is_lost.recv() == Ok(true) {
+        let request = String::from_utf8_lossy(&bytes[..length]).into_owned();
+        if request.contains(prefix)
+            && ask.send((request, verdict)).is_ok()
+            && is_lost.recv() == Ok(true)
+        {
             client.shutdown(Shutdown::Both)?;
             return member.write_all(&bytes[..length]);
         }
