@@ -67,6 +67,12 @@ fn the_commands_of_the_archive_page_work() {
     run("archive", steps("docs/ARCHIVE.md"));
 }
 
+#[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
+fn the_commands_of_the_undo_page_work() {
+    run("undo", steps("docs/UNDO.md"));
+}
+
 /// Runs the blocks marked `shell`, which migrate with downtime. The blocks marked `sh` need a
 /// running etcd, and `jepsen/src/takeover` runs all of those.
 #[test]
