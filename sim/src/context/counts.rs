@@ -76,6 +76,8 @@ counts! {
     forced,
     /// Members that have restarted with an older copy of their disk.
     older_copies,
+    /// Runs in which members with divergent histories of one cluster have met.
+    two_histories,
     /// Members that have learnt from their leader which acknowledged entries they lack.
     reminded,
     /// Connections from members of another cluster that were refused.

@@ -137,7 +137,7 @@ impl Scenario {
         if let Err(what) = script(&mut scenario) {
             scenario.world.cx.broke(law, what);
         }
-        *scenario.world.cx.counts.compared.entry(law).or_default() += 1;
+        *scenario.world.cx.counts.compared.entry("scripts:verdicts").or_default() += 1;
         scenario
     }
 

@@ -66,6 +66,7 @@ fn play(
     let mut config = bare(options.seed, members, spares);
     config.limits.strict_reconfig_check = false;
     let scenario = Scenario::play(law, options, config, |it| script(it, options.seed / 6));
+    report.counts.two_histories += 1;
     scenario.finish("the run with two histories", report);
 }
 
