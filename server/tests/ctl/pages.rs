@@ -28,7 +28,7 @@ fn each_command_of_etcdctl_is_listed_and_has_a_help_text() {
     let root = page("help");
     let expected = "compaction del get lease put txn watch alarm defrag downgrade endpoint member \
                     move-leader snapshot elect lock auth role user check completion help make-mirror \
-                    options version takeover top console";
+                    options version takeover top console history undo";
     let mut names = listed(&root);
     names.sort_unstable();
     let mut all: Vec<&str> = expected.split(' ').collect();
@@ -45,7 +45,7 @@ fn each_command_of_etcdctl_is_listed_and_has_a_help_text() {
         }
         pages += below.len().max(1);
     }
-    assert_eq!(pages, 57, "commands that do something");
+    assert_eq!(pages, 59, "commands that do something");
     assert!(page("help endpoint status").contains("Global Flags:\n      --cluster"));
 }
 
@@ -106,4 +106,9 @@ fn bash_completes_commands_flags_and_values() {
             Err(error) => panic!("{words}: {error}"),
         }
     }
+}
+
+#[test]
+fn our_own_commands_take_no_abbreviation_from_etcdctl() {
+    assert_eq!(page("h u"), page("help user"));
 }
