@@ -101,7 +101,12 @@ export function keyPage(query, signal) {
 function historyCommand(key) {
   const word = /^[\w/.:=@+,-]+$/.test(key) ? key : `$'${key.replaceAll("'", "\\'")}'`;
   const command = element("code", "", `holdfast ctl history --diff ${key.startsWith("-") ? "-- " : ""}${word}`);
-  return element("div", "padded", command, detail("This shows each change. With an archive, --from adds times and users."));
+  return element(
+    "div",
+    "padded",
+    command,
+    detail("This shows each change. With an archive, --from adds times and users."),
+  );
 }
 
 /** Returns what to tell the user. `navigator.clipboard` would need TLS or loopback. @param {Value} value */
