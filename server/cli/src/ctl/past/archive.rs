@@ -3,11 +3,12 @@
 //! A log has requests, and not their effects. So a snapshot is restored into a work directory, and the
 //! log is applied to it.
 //!
-//! Law: the memory holds what a restore does, and one revision. Once the applied log is larger than a later
-//! snapshot, the reading continues from that snapshot. That drops the deleted keys and the old values.
+//! Law: the memory holds what a restore does, and one revision. `stage.rs` keeps a long log from adding to it.
 //!
 //! Worked example: the snapshots have the revisions 100, 500 and 900, and the log lacks 700 to 900.
 //! Reading from revision 600 restores the second snapshot, reports the gap, and restores the third one.
+
+mod stage;
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -30,9 +31,7 @@ use super::{Change, Item, KeyChange, Unknown, Visit, refuse_flags};
 use crate::bar::Bar;
 use crate::ctl::flags::Flags;
 use crate::work_dir::WorkDir;
-
-/// A log below this size is not worth another snapshot.
-const LOG_BYTES_MIN: u64 = 64 << 20;
+use stage::Stage;
 
 pub(super) struct Archive {
     pub archived: Archived,
@@ -104,11 +103,7 @@ impl Archive {
             if moment.revision.0 > last || moment.time > until {
                 return Ok(None);
             }
-            let (mut plan, following) = self.stage(base);
-            let in_time = plan.logs.iter().rposition(|log| log.name.end().time <= until);
-            let needed = in_time.map_or(1, |at| at + 2);
-            let is_enough = plan.logs.last().is_some_and(|log| log.name.end().time > until);
-            plan.logs.truncate(needed);
+            let Stage { plan, following, is_last } = Stage::of(&self.inventory, base, until);
             let end = match following.map(|base| base.name.end()) {
                 Some(end) if end.revision.0 < last => Until::Entry(end.at.index),
                 _ => Until::Revision(Revision(last)),
@@ -116,7 +111,7 @@ impl Archive {
             drop(state.take());
             known =
                 state.insert(self.replay((&plan, end), selection, visit)?).store.mark().revision.0;
-            if known >= last || is_enough {
+            if known >= last || is_last {
                 return Ok(state);
             }
             next = following;
@@ -134,22 +129,6 @@ impl Archive {
             1 => "the archive".to_owned(),
             _ => format!("--timeline {} of the archive", self.timeline.0),
         }
-    }
-
-    /// The log that is applied to one snapshot, and the snapshot with which the reading continues. That is
-    /// the first one beyond a gap, or the first one with fewer bytes than the log before it (see the law).
-    fn stage(&self, base: &Object) -> (Plan, Option<&Object>) {
-        let logs = self.inventory.between(base, None).logs;
-        let end = logs.last().unwrap_or(base).name.end().at;
-        let ends_stage = |later: &&Object| {
-            let at = later.name.end().at;
-            let passed = logs.iter().take_while(|log| log.name.end().at <= at);
-            let is_smaller =
-                passed.map(|log| log.bytes).sum::<u64>() > later.bytes.max(LOG_BYTES_MIN);
-            at > end || is_smaller
-        };
-        let following = self.inventory.bases().iter().find(ends_stage);
-        (self.inventory.between(base, following), following)
     }
 
     fn replay(
