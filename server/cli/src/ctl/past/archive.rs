@@ -3,7 +3,7 @@
 //! A log has requests, and not their effects. So a snapshot is restored into a work directory, and the
 //! log is applied to it.
 //!
-//! Law: the memory holds what a restore does, and one revision. `stage.rs` keeps a long log from adding to it.
+//! Law: the memory holds the key index and one revision's changes. `stage.rs` bounds the index during a long log.
 //!
 //! Worked example: the snapshots have the revisions 100, 500 and 900, and the log lacks 700 to 900.
 //! Reading from revision 600 restores the second snapshot, reports the gap, and restores the third one.

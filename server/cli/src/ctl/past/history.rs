@@ -108,14 +108,14 @@ async fn may_be_end_of_lease(
 struct Page<'a> {
     selection: &'a Selection,
     is_json: bool,
-    /// Whether the source knows times and users.
+    /// Whether the changes come from an archive. Only that has their times and users.
     has_origins: bool,
     has_keys: bool,
     has_diffs: bool,
     secrets: Secrets,
     has_heading: bool,
     has_changes: bool,
-    /// Whether a client's change without a user was read.
+    /// Whether some change was made while authentication was off. The last line then explains `(unknown)`.
     lacks_users: bool,
     write_error: Option<io::Error>,
 }

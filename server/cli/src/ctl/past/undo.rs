@@ -103,7 +103,7 @@ fn select(flags: &Flags, operands: &[Vec<u8>]) -> Result<Selection, Exit> {
     };
     let parsed = Revisions::parse(&String::from_utf8_lossy(revisions));
     match parsed.map_err(|exit| Exit::bad_args(format!("{}, before the key", exit.sentence())))? {
-        // An open range would take in changes that were made after the operator has read the plan.
+        // A range without an end, such as `12-`, would also undo writes that follow the shown plan.
         open if open.last() == OPEN => {
             Err(Exit::bad_args("name the last revision to undo, as in 12-20"))
         }

@@ -18,7 +18,7 @@ use crate::ctl::past::{Item, KeyChange, Unknown};
 #[derive(Default)]
 pub(super) struct Plan {
     pub keys: BTreeMap<Bytes, Wish>,
-    /// The revision up to which the source was read.
+    /// The last revision whose changes the plan includes. A watch of the cluster gives the later ones.
     pub read_until: i64,
     /// Revisions after the selected ones whose changes are unknown.
     pub unknown: Vec<(i64, i64)>,
@@ -83,7 +83,7 @@ impl Plan {
             return Err(lacking(&Revisions::of([(revision, revision)]), why));
         }
         let left_at = if change.after.is_some() { revision } else { 0 };
-        // The comparison of revisions finds another change in an unknown part of the history.
+        // If the revisions do not fit, another client has changed the key during a gap in the history.
         let follows = |wish: &Wish| {
             let before = change.before.as_ref().map_or(0, |before| before.mod_revision);
             wish.written_since.is_none() && (wish.left_at == before || wish.left_at == revision)
@@ -91,7 +91,7 @@ impl Plan {
         match self.keys.get_mut(&change.key) {
             Some(wish) if follows(wish) => wish.left_at = left_at,
             _ => {
-                // The copies let go of the messages in which the key and the value have arrived.
+                // Without copies, the plan would keep each whole watch response in memory.
                 let key = Bytes::copy_from_slice(&change.key);
                 let copy = |pair: KeyValue| KeyValue {
                     key: key.clone(),

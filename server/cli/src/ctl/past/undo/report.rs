@@ -60,7 +60,7 @@ const WORDS: [(Outcome, &str, &str, &str); 7] = [
 
 #[derive(Default)]
 pub(super) struct Report {
-    /// Whether keys are written. Otherwise the report is a plan.
+    /// Whether `--yes` is given. Without it, the report says what the undo would do.
     pub is_writing: bool,
     pub is_finished: bool,
     keys: BTreeMap<Outcome, Vec<Bytes>>,

@@ -1,7 +1,7 @@
 //! Compares the plan of an undo with the cluster, and writes it in guarded transactions.
 //!
 //! Each batch of keys takes three steps: read the keys, follow their changes up to that read, and write.
-//! Any failure repeats these steps. So a lost answer needs no rule of its own: the next read shows
+//! A failed guard or a temporary error repeats these steps. After a lost answer, the next read shows
 //! whether the transaction was applied.
 //!
 //! Laws:
@@ -55,7 +55,7 @@ pub(super) async fn carry_out(
     selection: &Selection,
     report: &mut Report,
 ) -> Result<(), Exit> {
-    // The selected changes have both created and deleted these keys.
+    // A key that the selected changes have created and deleted again needs no undo.
     plan.keys.retain(|_, wish| wish.wanted.is_some() || wish.left_at != 0);
     let Some((first, last)) = plan.keys.keys().next().zip(plan.keys.keys().next_back()) else {
         return Ok(());
