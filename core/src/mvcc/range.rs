@@ -10,7 +10,7 @@
 //!     cuts. In ascending key order, stopping after limit + 1 keys that pass the filters gives the
 //!     same answer. In descending key order, so does reading only the last limit + 1 keys.
 //!  3. `more` says whether the limit has cut off anything.
-//!  4. keys_only answers from the index, and so without the lease, unless the target is the value.
+//!  4. keys_only answers from the index, unless the target is the value. Unlike etcd 3.7, it keeps the lease.
 //!  5. Equal results have no defined order in etcd. Here they are in key order.
 //!
 //! Values are read last, and only those of the answer, so a small page of a list costs little.
@@ -46,7 +46,7 @@ use crate::api::kv::KeyValue;
 use crate::api::query::RangeAnswer;
 use crate::api::rejection::Rejection;
 use crate::api::request::{Range, SortOrder, SortTarget};
-use crate::id::{LeaseId, RevSub, Revision};
+use crate::id::{RevSub, Revision};
 use crate::mvcc::{Budget, Pairs, ReadError, VersionSearch, decode_pair, skipped};
 use crate::store::{Fault, Mark, Pair, Row, View};
 use crate::support::answer_memory::Hold;
@@ -478,7 +478,7 @@ impl RangeScan {
     ) -> Result<(), Fault> {
         let index_only = self.index_only();
         let make = |at, pair: &[u8]| match index_only {
-            true => Ok(Some(index_only_pair(&decode_pair(at, pair)?))),
+            true => Ok(Some(decode_pair(at, pair)?.without_value().encode())),
             false => Ok(None),
         };
         self.fetch.read(view, &mut self.found, &make, budget)?;
@@ -625,11 +625,6 @@ const BATCH_KEYS: usize = 8192;
 
 /// The maximum bytes of pairs that are read together in revision order.
 const FETCHED_BYTES: usize = 4 << 20;
-
-/// The pair without value and lease, as in an answer that comes from the index alone.
-fn index_only_pair(kv: &KeyValue<'_>) -> Bytes {
-    KeyValue { lease: LeaseId::NONE, ..kv.without_value() }.encode()
-}
 
 /// Checks that a pair can be decoded. Sorting by value decodes it later.
 fn checked(at: RevSub, pair: &[u8]) -> Result<Option<Bytes>, Fault> {

@@ -67,7 +67,5 @@ fn show(range: &Range, key: &Bytes, version: &Version) -> Bytes {
     if !range.keys_only {
         return encode(key, version);
     }
-    // The server answers `keys_only` from its key index, which has no leases, unless sorting by value.
-    let lease = if range.target == SortTarget::Value { version.lease } else { 0 };
-    encode(key, &Version { value: None, lease, ..version.clone() })
+    encode(key, &Version { value: None, ..version.clone() })
 }

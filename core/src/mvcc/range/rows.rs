@@ -13,9 +13,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use super::{
-    Found, Phase, RangeScan, after, has_filters, index_only_pair, limit_of, passes_filters, row_kv,
-};
+use super::{Found, Phase, RangeScan, after, has_filters, limit_of, passes_filters, row_kv};
 use crate::api::key_range::{KeyRange, RangeEnd};
 use crate::api::request::{Range, SortOrder, SortTarget};
 use crate::id::{RevSub, Revision};
@@ -142,11 +140,7 @@ impl RangeScan {
             return Ok(());
         }
         let found = if at == row.modified {
-            Found::newest(
-                &key,
-                &row,
-                self.index_only().then(|| index_only_pair(&row_kv(&key, &row))),
-            )
+            Found::newest(&key, &row, self.index_only().then(|| row_kv(&key, &row).encode()))
         } else if has_filters(&self.range) || self.range.target != SortTarget::Key {
             // Put the row back, so that the step can be repeated on another thread, or after a repair.
             if !budget.reaches(view, at) {
@@ -157,7 +151,7 @@ impl RangeScan {
             budget.spend(1, record.kv.len());
             let kv = decode(&record)?;
             let (created, version) = (kv.create_revision, kv.version);
-            let kv = if self.index_only() { index_only_pair(&kv) } else { kv.encode() };
+            let kv = if self.index_only() { kv.without_value().encode() } else { kv.encode() };
             Found::older(at, created, version, Some(kv))
         } else {
             Found::older(at, Revision(0), 0, None)
