@@ -156,6 +156,26 @@ pub(crate) const LISTED: &[Listed] = &[
         },
     },
     Listed {
+        name: "lease-with-keys-only",
+        row: "A read with `keys_only` has the lease",
+        fits: |step, theirs, ours| {
+            let text = step.to_string();
+            ["keys_only", "keysOnly", "keys-only"].iter().any(|it| text.contains(it))
+                && without_leases(theirs) == without_leases(ours)
+        },
+    },
+    Listed {
+        name: "user-detail-as-table",
+        row: "`user get --detail -w table` prints plain text",
+        fits: |step, theirs, ours| {
+            let has_table = step.to_string().contains("table");
+            step.method() == Some("user get")
+                && has_table
+                && theirs[0] == "exit 4"
+                && ours[0] == "exit 0"
+        },
+    },
+    Listed {
         name: "hash-of-compaction-0",
         row: "HashKV at revision 0 after a compaction at revision 0",
         fits: |step, theirs, _| {
@@ -167,6 +187,16 @@ pub(crate) const LISTED: &[Listed] = &[
         },
     },
 ];
+
+/// The lines without the leases of their pairs, in the forms of the script, of JSON and of `-w fields`.
+fn without_leases(lines: &[String]) -> String {
+    [",lease:", ",\"lease\":", "\"Lease\" : "].iter().fold(lines.join("\n"), |text, field| {
+        let is_of_id = |letter: char| letter.is_ascii_alphanumeric() || "$-".contains(letter);
+        let mut parts = text.split(field);
+        let first = parts.next().unwrap_or_default().to_owned();
+        parts.fold(first, |kept, part| kept + part.trim_start_matches(is_of_id))
+    })
+}
 
 /// Whether a step calls a method, by gRPC or by its path in the JSON gateway.
 fn is_call(step: &Step, method: &str, path_end: &str) -> bool {
