@@ -384,7 +384,7 @@ const WARNINGS: &[(&str, &str)] = &[
     ("name: a\nname: default\n", "/etc/etcd.yml:1: name is also in line 2, whose value counts"),
     (
         "name: default\n---\nname: b\n",
-        "/etc/etcd.yml:2: a second document begins here, which is not read",
+        "/etc/etcd.yml:3: a second document begins here, which is not read",
     ),
     (
         "experimental-watch-progress-notify-interval: 600000000000\n",
@@ -506,4 +506,25 @@ fn periods_are_nanoseconds_or_texts() {
     assert_eq!(every("5000000000"), Some(Duration::from_secs(5)));
     assert_eq!(every("1h30m"), Some(Duration::from_secs(5400)));
     assert_eq!(every("0"), None);
+}
+
+/// etcd 3.7.1 starts with each of these files, and has this name.
+#[test]
+fn merges_lists_of_mappings_and_binary_values_are_read_as_by_etcd() {
+    for (text, name) in [
+        ("a: &a {name: first}\nb: &b {name: second}\n<<: [*a, *b]\n", "first"),
+        ("a: &a {name: merged}\n<<: *a\nname: own\n", "own"),
+        ("a: &a {name: merged}\nname: own\n<<: *a\n", "merged"),
+        ("notes:\n- a: 1\n  b: [{c: 2}]\nname: k\n", "k"),
+        ("logo: !!binary /w==\nname: !!binary aGVsbG8=\n", "hello"),
+    ] {
+        assert_eq!(config(text).name, name, "{text}");
+    }
+    for (text, why) in [
+        ("cors: [{a: 1}]\n", "cors takes a list"),
+        ("client-transport-security:\n- cert-file: a\n", "this key takes other keys"),
+        ("tls:\n- client-cert-auth: true\n", "asks for a protection"),
+    ] {
+        assert!(refused(text.as_bytes()).contains(why), "{}", refused(text.as_bytes()));
+    }
 }

@@ -1,23 +1,26 @@
 //! Turns a YAML or JSON text into a list of settings, such as `client-transport-security.cert-file`
 //! in line 7 with the value `server.crt`.
 //!
-//! The crate `saphyr-parser` reads the syntax. This module turns its events into settings, and its
-//! errors into messages for the author of the file.
+//! The crate `serde-saphyr` reads the syntax, the aliases (`*a`) and the tags. This module flattens
+//! its tree, and explains its errors to the author of the file.
 //!
 //! `file.rs` interprets the values. Only the first document counts.
 //!
 //! Laws: (1) every text gives a [`Document`] or a [`Flaw`] with its line; (2) the depth and the
-//! number of values are limited, including values that aliases repeat (`&a` and `*a`); (3) if a key
-//! occurs twice, its last value counts, and the result names the repeated key.
+//! number of values are limited, including values that aliases repeat; (3) if a key occurs twice,
+//! its last value counts, and the result names the repeated key.
 //!
 //! Worked example: `log-outputs: [stdout, a.log]` is the setting `log-outputs` with a list of two
 //! texts.
 
-mod margins;
+mod node;
 
 use std::collections::BTreeMap;
 
-use saphyr_parser::{Event, Parser, ScalarStyle, StrInput};
+use serde_saphyr::options::{DuplicateKeyPolicy, MergeKeyPolicy, NonFiniteFloatPolicy};
+use serde_saphyr::{Error, Spanned};
+
+use node::{Node, Pair};
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Document {
@@ -45,7 +48,8 @@ pub(crate) enum Value {
     Nothing,
     /// One value, without its quotes.
     Text(String),
-    /// `[a, b]`, or lines that begin with a dash.
+    /// `[a, b]`, or lines that begin with a dash. An item that is no single value becomes a setting of
+    /// its own, with its position as the last part of its key.
     List(Vec<String>),
 }
 
@@ -71,252 +75,226 @@ pub(crate) struct Flaw {
 /// # Errors
 /// The error describes the first part of the text that is not a valid setting.
 pub(crate) fn parse(text: &str) -> Result<Document, Flaw> {
-    parse_strictly(text).or_else(|flaw| parse_strictly(&margins::added(text).ok_or(flaw)?))
+    let mut text = text.to_owned();
+    for _ in 0..RETRIED_BYTES_MAX / (text.len() + 1) {
+        let Some(at) = tight_comment(&text) else { break };
+        text.insert(at, ' ');
+    }
+    read(&text, true)
 }
 
-fn parse_strictly(text: &str) -> Result<Document, Flaw> {
-    let mut reader = Reader {
-        text,
-        events: Parser::new_from_str(text),
-        named: BTreeMap::new(),
-        open: Vec::new(),
-        again: Vec::new(),
-        repeats: 0,
-        found: Document::default(),
+/// The place of the first comment that lacks the space before it, as in `"a"#b`. etcd accepts that.
+fn tight_comment(text: &str) -> Option<usize> {
+    let place = documents(text).find_map(Result::err)?.location()?.span().offset();
+    let (at, letter) = text.char_indices().nth(place as usize)?;
+    (letter == '#' && !text[..at].ends_with(char::is_whitespace)).then_some(at)
+}
+
+fn documents(text: &str) -> impl Iterator<Item = Result<Spanned<Node>, Error>> {
+    let options = serde_saphyr::options! {
+        budget: serde_saphyr::budget! { max_nodes: NODES_MAX, max_total_scalar_bytes: TEXT_BYTES_MAX },
+        duplicate_keys: DuplicateKeyPolicy::PassThrough,
+        // In etcd, a merge replaces the keys before it. The library would keep them, as YAML asks.
+        merge_keys: MergeKeyPolicy::AsOrdinary,
+        non_finite_float_policy: NonFiniteFloatPolicy::PassThrough,
+        // The library refuses `!!binary` that is no UTF-8, which etcd accepts. `node.rs` decodes it.
+        ignore_binary_tag_for_string: true,
+        // A snippet could show a password.
+        with_snippet: false,
     };
-    loop {
-        match reader.next()? {
-            (Event::StreamStart | Event::DocumentStart(_) | Event::DocumentEnd, _) => {}
-            (Event::StreamEnd, _) => return Ok(reader.found),
-            (Event::MappingStart(..), _) => {
-                reader.mapping("", 0)?;
-                reader.found.second = reader.rest()?;
-                let mut found = std::mem::take(&mut reader.found);
-                found.unread.extend(reader.later_settings());
-                return Ok(found);
+    serde_saphyr::iter_from_str_with_options(text, options)
+}
+
+/// `may_cut` allows a second attempt without the end of the text.
+fn read(text: &str, may_cut: bool) -> Result<Document, Flaw> {
+    let mut documents = documents(text);
+    let mut reader = Reader { text, found: Document::default() };
+    let Some(first) = documents.next() else { return Ok(reader.found) };
+    let first = first.map_err(|error| explain(text, &error))?;
+    let Node::Mapping(pairs) = &first.value else {
+        let what =
+            "only lines of the form \"key: value\" can stand here, with a space after the colon";
+        return Err(Flaw { line: line(&first), what: what.into() });
+    };
+    reader.mapping("", pairs, true)?;
+    for document in documents {
+        match document {
+            Ok(document) => {
+                reader.found.second.get_or_insert(line(&document));
+                if let Node::Mapping(pairs) = &document.value {
+                    drop(reader.mapping("", pairs, false));
+                }
             }
-            (Event::Scalar(text, style, ..), _) if is_nothing(&text, style) => {}
-            (_, line) => {
-                let what = "only lines of the form \"key: value\" can stand here, with a space after the colon";
-                return Err(Flaw { line, what: what.into() });
+            // etcd does not read later documents, so their flaws do not count. The keys before the
+            // flaw are kept, because one may ask for a protection.
+            Err(error) => {
+                let flaw = explain(text, &error);
+                let mut between = text.lines().take(flaw.line).skip(line(&first));
+                if !between.any(|line| line.starts_with("---")) {
+                    return Err(flaw);
+                }
+                let before: String = text.split_inclusive('\n').take(flaw.line - 1).collect();
+                let mut found = if may_cut { read(&before, false)? } else { reader.found };
+                found.second.get_or_insert(flaw.line);
+                return Ok(found);
             }
         }
     }
+    Ok(reader.found)
 }
 
 struct Reader<'a> {
     text: &'a str,
-    events: Parser<'a, StrInput<'a>>,
-    /// The events of each value with an anchor (`&a`), by the parser's number for the anchor.
-    named: BTreeMap<usize, Vec<Placed<'a>>>,
-    /// The anchored values that are still being read, each with its current nesting depth.
-    open: Vec<(usize, usize)>,
-    /// The events of an alias (`*a`) that are still to be returned, the next one last.
-    again: Vec<Placed<'a>>,
-    /// The number of events that aliases have repeated.
-    repeats: usize,
     found: Document,
 }
 
-type Placed<'a> = (Event<'a>, usize);
-
-impl<'a> Reader<'a> {
-    /// The next event and its line. An alias repeats the events of its value, with their original
-    /// lines.
-    fn next(&mut self) -> Result<Placed<'a>, Flaw> {
-        loop {
-            let (event, line) = match self.again.pop() {
-                Some(next) => next,
-                None => {
-                    let next = self.read()?;
-                    self.remember(&next);
-                    next
-                }
-            };
-            let Event::Alias(name) = event else { return Ok((event, line)) };
-            let value =
-                self.named.get(&name).filter(|_| self.open.iter().all(|(of, _)| *of != name));
-            let value =
-                value.ok_or_else(|| Flaw { line, what: "a value contains itself".into() })?;
-            self.repeats += value.len();
-            if self.repeats > REPEATS_MAX {
-                return Err(Flaw { line, what: "too many values are used again (*)".into() });
+impl Reader<'_> {
+    /// `above` holds the keys that lead to the mapping. `counts` is false if it is replaced or not read.
+    fn mapping(&mut self, above: &str, pairs: &[Pair], counts: bool) -> Result<(), Flaw> {
+        let mut all = Vec::new();
+        self.merge(pairs, false, &mut all)?;
+        let lasts = BTreeMap::from_iter(all.iter().enumerate().map(|(at, (name, ..))| (name, at)));
+        for (at, (name, (place, value), is_merged)) in all.iter().enumerate() {
+            let key = if above.is_empty() { name.clone() } else { format!("{above}.{name}") };
+            let (last, first) = (lasts[name], line(place));
+            if key.len() > KEY_BYTES_MAX {
+                return Err(Flaw { line: first, what: "this key is too long".into() });
+            } else if at == last {
+                self.value(key, first, value, counts)?;
+            } else if !is_merged {
+                let repeated = Repeated { key: key.clone(), first, last: line(&all[last].1.0) };
+                self.found.repeated.extend(counts.then_some(repeated));
+                self.value(key, first, value, false)?;
             }
-            self.again.extend(value.iter().rev().cloned());
         }
+        Ok(())
     }
 
-    fn read(&mut self) -> Result<Placed<'a>, Flaw> {
-        match self.events.next_event() {
-            Some(Ok((event, span))) => Ok((event, span.start.line())),
-            Some(Err(error)) => Err(self.explain(error.marker().line(), error.info())),
-            None => Ok((Event::StreamEnd, 0)),
+    /// Lists the pairs with their names, and whether they come from a merge (`<<: *a` or
+    /// `<<: [*a, *b]`). Later pairs replace earlier ones, and the first mapping of a list wins.
+    fn merge<'p>(
+        &self,
+        pairs: &'p [Pair],
+        is_merged: bool,
+        all: &mut Vec<(String, &'p Pair, bool)>,
+    ) -> Result<(), Flaw> {
+        for pair @ (key, value) in pairs {
+            let flaw = |what: &str| Flaw { line: line(key), what: what.into() };
+            let name = self.single(key).ok_or_else(|| flaw("a key must be one word"))?;
+            if name != "<<" {
+                all.push((name, pair, is_merged));
+                continue;
+            }
+            let sources = if let Node::List(items) = &value.value {
+                items
+            } else {
+                std::slice::from_ref(value)
+            };
+            for source in sources.iter().rev() {
+                let Node::Mapping(pairs) = &source.value else {
+                    return Err(flaw("<<: only a mapping, or a list of them, can stand here"));
+                };
+                self.merge(pairs, true, all)?;
+            }
         }
+        Ok(())
     }
 
-    /// Records the events of anchored values.
-    fn remember(&mut self, next: &Placed<'a>) {
-        let (name, begins, ends) = match &next.0 {
-            Event::Scalar(_, _, name, _) => (*name, false, false),
-            Event::SequenceStart(name, _) | Event::MappingStart(name, _) => (*name, true, false),
-            Event::SequenceEnd | Event::MappingEnd => (0, false, true),
-            _ => (0, false, false),
+    fn value(
+        &mut self,
+        key: String,
+        at: usize,
+        node: &Spanned<Node>,
+        counts: bool,
+    ) -> Result<(), Flaw> {
+        let value = match &node.value {
+            Node::Mapping(pairs) => return self.mapping(&key, pairs, counts),
+            Node::Nothing => Value::Nothing,
+            Node::List(items) => {
+                let mut singles = Vec::new();
+                for (position, item) in items.iter().enumerate() {
+                    match self.single(item) {
+                        Some(text) => singles.push(text),
+                        None => {
+                            self.value(format!("{key}.{position}"), line(item), item, counts)?
+                        }
+                    }
+                }
+                Value::List(singles)
+            }
+            Node::Text(_) | Node::Word => Value::Text(self.single(node).unwrap_or_default()),
         };
-        if name != 0 {
-            self.named.insert(name, Vec::new());
-            self.open.push((name, 0));
-        }
-        for (name, inside) in &mut self.open {
-            self.named.entry(*name).or_default().push(next.clone());
-            *inside = *inside + usize::from(begins) - usize::from(ends);
-        }
-        self.open.retain(|(_, inside)| *inside > 0);
+        let list = if counts { &mut self.found.settings } else { &mut self.found.unread };
+        list.push(Setting { key, line: at, value });
+        Ok(())
     }
 
-    /// The line of the next document, if there is one.
-    fn rest(&mut self) -> Result<Option<usize>, Flaw> {
-        loop {
-            match self.read()? {
-                (Event::DocumentStart(_), line) => return Ok(Some(line)),
-                (Event::StreamEnd, _) => return Ok(None),
-                _ => {}
+    /// The text of a single value. `None` for a list or a mapping.
+    fn single(&self, node: &Spanned<Node>) -> Option<String> {
+        match &node.value {
+            Node::Nothing => Some(String::new()),
+            Node::Text(text) => Some(text.clone()),
+            Node::Word => {
+                let span = node.defined.span();
+                let (start, len) = (span.byte_offset()? as usize, span.byte_len()? as usize);
+                Some(self.text.get(start..start + len)?.trim_matches(['"', '\'']).to_owned())
             }
+            Node::List(_) | Node::Mapping(_) => None,
         }
-    }
-
-    /// The values of all further documents, up to their first flaw.
-    fn later_settings(mut self) -> Vec<Setting> {
-        loop {
-            match self.next() {
-                Ok((Event::StreamEnd, _)) | Err(_) => break,
-                Ok((Event::MappingStart(..), _)) if self.mapping("", 0).is_err() => break,
-                Ok(_) => {}
-            }
-        }
-        self.found.settings
-    }
-
-    /// Reads the rest of a mapping. `above` holds the keys that lead to it.
-    fn mapping(&mut self, above: &str, depth: usize) -> Result<(), Flaw> {
-        let mut lines: BTreeMap<String, usize> = BTreeMap::new();
-        let mut has_merged = false;
-        loop {
-            let (name, line) = match self.next()? {
-                (Event::MappingEnd, _) => return Ok(()),
-                (Event::Scalar(name, ScalarStyle::Plain, ..), line) if name == "<<" => {
-                    self.merge(above, depth, line)?;
-                    has_merged = true;
-                    continue;
-                }
-                (Event::Scalar(name, ..), line) => (name.into_owned(), line),
-                (_, line) => return Err(Flaw { line, what: "a key must be one word".into() }),
-            };
-            let key = if above.is_empty() { name } else { format!("{above}.{name}") };
-            if let Some(first) = lines.insert(key.clone(), line) {
-                let earlier = self.forget(&key);
-                self.found.unread.extend(earlier);
-                self.found.repeated.push(Repeated { key: key.clone(), first, last: line });
-            } else if has_merged {
-                self.forget(&key);
-            }
-            let value = match self.next()? {
-                (Event::Scalar(text, style, ..), _) if is_nothing(&text, style) => Value::Nothing,
-                (Event::Scalar(text, ..), _) => Value::Text(text.into_owned()),
-                (Event::SequenceStart(..), _) => Value::List(self.list(&key)?),
-                (Event::MappingStart(..), line) if depth == DEPTH_MAX => {
-                    return Err(Flaw { line, what: format!("{key}: too many levels") });
-                }
-                (Event::MappingStart(..), _) => {
-                    self.mapping(&key, depth + 1)?;
-                    continue;
-                }
-                (_, line) => return Err(Flaw { line, what: format!("{key}: there is no value") }),
-            };
-            if self.found.settings.len() == SETTINGS_MAX {
-                return Err(Flaw {
-                    line,
-                    what: format!("there are more than {SETTINGS_MAX} values"),
-                });
-            }
-            self.found.settings.push(Setting { key, line, value });
-        }
-    }
-
-    /// Reads a merge key (`<<: *a`), which inserts the keys of another mapping. Later keys replace
-    /// them.
-    fn merge(&mut self, above: &str, depth: usize, line: usize) -> Result<(), Flaw> {
-        match self.next()? {
-            (Event::MappingStart(..), _) if depth < DEPTH_MAX => self.mapping(above, depth + 1),
-            _ => Err(Flaw { line, what: "<<: only one mapping can stand here".into() }),
-        }
-    }
-
-    fn list(&mut self, key: &str) -> Result<Vec<String>, Flaw> {
-        let mut items = Vec::new();
-        loop {
-            match self.next()? {
-                (Event::SequenceEnd, _) => return Ok(items),
-                (Event::Scalar(text, style, ..), _) if is_nothing(&text, style) => {
-                    items.push(String::new())
-                }
-                (Event::Scalar(text, ..), _) => items.push(text.into_owned()),
-                (_, line) => {
-                    let what = format!("{key}: a list can only have single values");
-                    return Err(Flaw { line, what });
-                }
-            }
-        }
-    }
-
-    /// Removes the earlier values of a key and of all keys below it, and returns them.
-    fn forget(&mut self, key: &str) -> Vec<Setting> {
-        let is_below = |other: &str| {
-            other.strip_prefix(key).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
-        };
-        self.found.settings.extract_if(.., |setting| is_below(&setting.key)).collect()
-    }
-
-    /// Explains common mistakes in plain words, and all others in the words of the parser.
-    fn explain(&self, line: usize, cause: &str) -> Flaw {
-        let lines = || self.text.lines().enumerate().skip(line.saturating_sub(2)).take(2);
-        let indent = |text: &str| text[..text.len() - text.trim_start().len()].contains('\t');
-        if let Some((at, _)) = lines().find(|(_, text)| indent(text)) {
-            return Flaw {
-                line: at + 1,
-                what: "a tab begins this line: indent it with spaces".into(),
-            };
-        }
-        let lacks_space = |text: &str| {
-            let word = text.trim().split(':').next().unwrap_or_default();
-            text.contains(':')
-                && !text.contains(": ")
-                && !text.trim_end().ends_with(':')
-                && !word.is_empty()
-        };
-        if let Some((at, text)) = lines().find(|(_, text)| lacks_space(text)) {
-            let word = text.trim().split(':').next().unwrap_or_default();
-            // Only a word that looks like a key is shown, because any other word can be the rest of
-            // a password.
-            let is_key = |letter: char| letter.is_ascii_lowercase() || letter == '-';
-            let word = if word.chars().all(is_key) { word } else { holdfast_tls::secrets::HIDDEN };
-            return Flaw { line: at + 1, what: format!("write a space after \"{word}:\"") };
-        }
-        Flaw { line, what: format!("this is no YAML: {cause}") }
     }
 }
 
-fn is_nothing(text: &str, style: ScalarStyle) -> bool {
-    style == ScalarStyle::Plain && matches!(text, "" | "~" | "null" | "Null" | "NULL")
+/// The line of a value. For an alias, that is the line of its anchor.
+fn line(node: &Spanned<Node>) -> usize {
+    node.defined.line() as usize
 }
 
-/// The maximum nesting depth of keys. etcd's own keys have at most four levels.
-const DEPTH_MAX: usize = 6;
+/// Explains common mistakes in plain words, and all others in the words of the parser.
+fn explain(text: &str, error: &Error) -> Flaw {
+    let line = error.location().map_or(1, |location| location.line().max(1) as usize);
+    if error.budget_breach().is_some() {
+        return Flaw {
+            line,
+            what: "the file has too many values or levels, with those that * repeats".into(),
+        };
+    }
+    let lines = || text.lines().enumerate().skip(line.saturating_sub(2)).take(2);
+    let indent = |text: &str| text[..text.len() - text.trim_start().len()].contains('\t');
+    if let Some((at, _)) = lines().find(|(_, text)| indent(text)) {
+        return Flaw { line: at + 1, what: "a tab begins this line: indent it with spaces".into() };
+    }
+    let lacks_space = |text: &str| {
+        let word = text.trim().split(':').next().unwrap_or_default();
+        text.contains(':')
+            && !text.contains(": ")
+            && !text.trim_end().ends_with(':')
+            && !word.is_empty()
+    };
+    if let Some((at, text)) = lines().find(|(_, text)| lacks_space(text)) {
+        let word = text.trim().split(':').next().unwrap_or_default();
+        // Only a word that looks like a key is shown, because any other word can be the rest of
+        // a password.
+        let is_key = |letter: char| letter.is_ascii_lowercase() || letter == '-';
+        let word = if word.chars().all(is_key) { word } else { holdfast_tls::secrets::HIDDEN };
+        return Flaw { line: at + 1, what: format!("write a space after \"{word}:\"") };
+    }
+    let message = error.original_error().to_string();
+    // The library ends its message with the place.
+    let cause = message.split(" at line ").next().unwrap_or_default();
+    Flaw { line, what: format!("this is no YAML: {cause}") }
+}
 
-/// The maximum number of values in a file. etcd has about 130 keys.
-const SETTINGS_MAX: usize = 1000;
+/// The most keys and values in a file, with those that aliases repeat. etcd has about 130 keys.
+const NODES_MAX: usize = 20_000;
 
-/// The most events that aliases may repeat. A key and its value are two events.
-const REPEATS_MAX: usize = 10 * SETTINGS_MAX;
+/// The most bytes of all keys and values, with those that aliases repeat.
+const TEXT_BYTES_MAX: usize = 8 << 20;
+
+/// The most bytes that are parsed in search of comments without a space.
+const RETRIED_BYTES_MAX: usize = 4 << 20;
+
+/// The longest key, with the keys that lead to it. Each setting below a key has a copy of it.
+const KEY_BYTES_MAX: usize = 4 << 10;
 
 #[cfg(test)]
 mod tests {
@@ -377,6 +355,21 @@ mod tests {
             "1 a=it's [ 'so; 3 b=\"x\n'y'#\n; 6 c=z",
         ),
         ("%YAML 1.1\n--- # c\na: [\nx]\nb: 'y'#\n", "3 a=[\"x\"]; 5 b=y"),
+        (
+            "a: &a {b: 1}\nc: &c {b: 2, d: 3}\n<<: [*a, *c]\n",
+            "1 a.b=1; 2 c.b=2; 2 c.d=3; 2 d=3; 1 b=1",
+        ),
+        ("a: &a {b: 1}\nb: 2\n<<: *a\n", "1 a.b=1; 1 b=1; 2, 1: b"),
+        ("a:\n- b: 1\n  c: [{d: 2}]\n- x\n", "2 a.0.b=1; 3 a.0.c.0.d=2; 3 a.0.c=[]; 1 a=[\"x\"]"),
+        ("a: !!binary aGVsbG8=\nb: !!binary /w==\nc: !own x\n", "1 a=hello; 2 b=\u{fffd}; 3 c=x"),
+        (
+            "é: 010\nb: [1.10, Yes, 0x1F, .inf]\n7: &a !!int '8'\nn: *a\n",
+            "1 é=010; 2 b=[\"1.10\", \"Yes\", \"0x1F\", \".inf\"]; 3 7=8; 4 n=8",
+        ),
+        (
+            "a: 123456789012345678901234567890\nb: 1e999\n",
+            "1 a=123456789012345678901234567890; 2 b=1e999",
+        ),
         ("a: x#y\nb: [x#y,\nz]\n", "1 a=x#y; 2 b=[\"x#y\", \"z\"]"),
     ];
 
@@ -385,7 +378,10 @@ mod tests {
         for (text, expected) in TEXTS {
             assert_eq!(shown(text), *expected, "{text:?}");
         }
-        assert_eq!(parse("a: 1\n---\nb: 2\n").expect("is read").second, Some(2));
+        assert_eq!(parse("a: 1\n---\nb: 2\n").expect("is read").second, Some(3));
+        let found = parse("a: 1\n---\nb: 2\nc: 'x\n").expect("only the first document counts");
+        assert_eq!((found.settings.len(), found.unread.len(), found.second), (1, 1, Some(3)));
+        assert_eq!(parse(" a: 1\nb: 2\n").map_err(|flaw| flaw.line), Err(2), "b must not be lost");
     }
 
     const FLAWS: &[(&str, &str)] = &[
@@ -400,15 +396,13 @@ mod tests {
             "- a\n",
             "1! only lines of the form \"key: value\" can stand here, with a space after the colon",
         ),
-        ("a: 1\nb: *x\n", "2! this is no YAML: while parsing node, found unknown anchor"),
-        ("a: &x\n  b: *x\n", "2! a value contains itself"),
-        ("a: 1\n<<: 2\n", "2! <<: only one mapping can stand here"),
-        ("a: [[1]]\n", "1! a: a list can only have single values"),
+        ("a: 1\nb: *x\n", "2! this is no YAML: alias references unknown anchor"),
         (
-            "a: 'x\n",
-            "1! this is no YAML: while scanning a quoted scalar, found unexpected end of stream",
+            "a: &x\n  b: *x\n",
+            "2! this is no YAML: recursive references require weak recursion types",
         ),
-        ("a: {b: {c: {d: {e: {f: {g: {h: 1}}}}}}}\n", "1! a.b.c.d.e.f.g: too many levels"),
+        ("a: 1\n<<: 2\n", "2! <<: only a mapping, or a list of them, can stand here"),
+        ("a: 'x\n", "1! this is no YAML: unclosed quote"),
     ];
 
     #[test]
@@ -416,32 +410,17 @@ mod tests {
         for (text, expected) in FLAWS {
             assert_eq!(shown(text), *expected, "{text:?}");
         }
-        let many: String = (0..=SETTINGS_MAX).map(|at| format!("k{at}: 1\n")).collect();
-        assert_eq!(shown(&many), "1001! there are more than 1000 values");
+        let many: String = (0..NODES_MAX).map(|at| format!("k{at}: 1\n")).collect();
+        let large = format!("a: &a {}\nb: [{}]\n", "x".repeat(1 << 19), "*a, ".repeat(40));
+        for text in [many, large, format!("a: {}", "[".repeat(100) + &"]".repeat(100))] {
+            assert!(shown(&text).contains("! the file has too many values or levels"));
+        }
         let mut growing = String::from("k0: &k0 {a: 1}\n");
         for at in 1..40 {
             let of = format!("*k{}", at - 1);
             growing += &format!("k{at}: &k{at} {{a: {of}, b: {of}}}\n");
         }
         assert!(shown(&growing).contains("! "), "it is refused");
-    }
-
-    #[test]
-    fn added_spaces_change_no_value() {
-        const PIECES: [&str; 20] = [
-            "a: ", "\nb: ", "\n  c: ", "x", " y", "\n", "\n  ", "\n    ", "[", "]", "{", "}", ",",
-            "'", "\"", "|", "#", " #", "\\", "&x ",
-        ];
-        let (mut rng, mut changed) = (holdfast_core::support::rng::Rng::new(1), 0);
-        for _ in 0..100_000 {
-            let pieces = (0..rng.below(10)).map(|_| PIECES[rng.below(20) as usize]);
-            let text = format!("k: {}\n", String::from_iter(pieces));
-            if let (Ok(found), Some(spaced)) = (parse_strictly(&text), margins::added(&text)) {
-                assert_eq!(parse_strictly(&spaced), Ok(found), "{text:?}");
-                changed += usize::from(spaced != text);
-            }
-        }
-        assert!(changed > 100, "{changed}");
     }
 
     /// Every text gives a document or an error (law 1). The texts consist of all characters and
