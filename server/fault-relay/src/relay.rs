@@ -12,6 +12,7 @@
 //! sees the first frame of the answer, and closes the connection instead of passing it on.
 
 mod connection;
+mod stall;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -60,6 +61,7 @@ struct State {
     breaks_streams_after: VecDeque<usize>,
     has_written: bool,
     ttls: BTreeSet<Duration>,
+    stall: stall::Stall,
 }
 
 #[derive(Debug)]
@@ -67,6 +69,8 @@ struct Connection {
     member: Option<usize>,
     has_watch: bool,
     has_stream: bool,
+    /// Whether a fault holds back bytes that the client has sent.
+    has_unsent: bool,
 }
 
 /// What a fault keeps back while it lasts.
@@ -143,7 +147,7 @@ impl Relay {
     }
 
     /// Silences the present connections for ever. After `lasts`, each breaks as soon as its client
-    /// has sent something. A connection without an open call breaks right after `lasts`, because
+    /// has sent something, even before this fault, that has not arrived. A connection without an open call breaks right after `lasts`, because
     /// its next call could only fail.
     pub async fn leave_half_open(&self, lasts: Duration) {
         let last = self.lock().last_connection;
@@ -239,7 +243,8 @@ impl<F: Fn(&mut State)> Drop for AtDrop<'_, F> {
 impl State {
     fn add_connection(&mut self, member: Option<usize>) -> u64 {
         self.last_connection += 1;
-        let connection = Connection { member, has_watch: false, has_stream: false };
+        let connection =
+            Connection { member, has_watch: false, has_stream: false, has_unsent: false };
         self.connections.insert(self.last_connection, connection);
         self.last_connection
     }

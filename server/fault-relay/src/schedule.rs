@@ -9,7 +9,7 @@ use holdfast_core::support::rng::Rng;
 /// A lease expires at most this long after its TTL, unless the leader changes.
 const EXPIRY_DELAY_MAX: Duration = Duration::from_secs(2);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// A write is committed, and the connection breaks before its answer. A blind retry applies it twice.
     LoseAnswer,
@@ -40,7 +40,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    const ALL: [Kind; 13] = [
+    pub const ALL: [Kind; 13] = [
         Kind::LoseAnswer,
         Kind::KillLeader,
         Kind::CutOff,

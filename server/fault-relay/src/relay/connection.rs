@@ -11,11 +11,15 @@ use holdfast_net::http2::tap::{CallPart, Content, Side, Tap};
 use holdfast_net::proto::etcdserverpb::LeaseGrantResponse;
 use prost::Message;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::{AtDrop, Hold, Path, Relay};
 
 const READ_BYTES: usize = 16 << 10;
+
+/// A stalled request arrives this long before the bytes behind it. Those may cancel it, and the member
+/// would then drop it.
+const HEAD_START: Duration = Duration::from_millis(300);
 
 /// The longest TTL of a lease whose expiry a fault waits for.
 const TTL_SECONDS_MAX: i64 = 600;
@@ -63,12 +67,14 @@ impl Relay {
             () = requests => return,
             _ = self.pump(number, Side::Member, &mut from_member, &mut to_client, &filter) => return,
         }
+        // TCP would send these bytes again, and get a reset.
+        let has_unsent = self.lock().connections.get(&number).is_some_and(|it| it.has_unsent);
         drop(open);
         self.change(|state| state.half_open += 1);
         let _half_open = AtDrop(self, |state| state.half_open -= 1);
         self.until(|state| !state.hides_end_of(number)).await;
         drop((from_member, to_member));
-        if !observers().0.is_idle() {
+        if !has_unsent && !observers().0.is_idle() {
             drop(timeout(path.probes_after.unwrap_or(Duration::MAX), from_client.read_u8()).await);
         }
     }
@@ -83,6 +89,13 @@ impl Relay {
     ) -> io::Result<()> {
         let mut buffer = vec![0; READ_BYTES];
         let mut withheld = self.withheld.notified();
+        let note_unsent = |has_unsent| {
+            if let (Side::Client, Some(connection)) =
+                (side, self.lock().connections.get_mut(&number))
+            {
+                connection.has_unsent = has_unsent;
+            }
+        };
         loop {
             let length = tokio::select! {
                 biased;
@@ -90,10 +103,18 @@ impl Relay {
                 () = withheld, if side == Side::Client => Some(0),
             };
             withheld = self.withheld.notified();
+            note_unsent(length.is_some_and(|length| length > 0));
             self.until(|state| !state.silences(number, side)).await;
             let mut passed = Vec::new();
             let flow = length.map_or(Break(()), |end| filter(side, &buffer[..end], &mut passed));
+            let is_stalled = self.lock().stall.holds(number);
+            self.until(|state| !state.stall.holds(number)).await;
             to.write_all(&passed).await?;
+            to.flush().await?;
+            note_unsent(false);
+            if is_stalled && side == Side::Client {
+                sleep(HEAD_START).await;
+            }
             if flow.is_break() {
                 return to.shutdown().await;
             }
@@ -127,7 +148,14 @@ impl Relay {
                 connection.has_stream |= method.is_stream();
                 state.has_written |= is_write(*method);
                 match method {
-                    _ if from == Side::Client => self.requested.notify_waiters(),
+                    _ if from == Side::Client => {
+                        self.requested.notify_waiters();
+                        if state.stall.catches(number, *method, messages, &frame.bytes) {
+                            self.changed.notify_waiters();
+                        }
+                    }
+                    // A break would lose the stalled request.
+                    _ if state.stall.holds(number) => {}
                     _ if is_write(*method) && is_due(&mut state.loses_answer_after) => {
                         self.lost_answer.notify_one();
                         return Break(());

@@ -297,3 +297,25 @@ fn an_idle_hour_ends_a_lease() {
         assert_eq!(client.time_to_live(lease).await, Ok(None));
     });
 }
+
+#[test]
+fn a_watch_goes_on_after_its_connections_were_left_half_open_during_a_cut() {
+    for (cut, strikes) in
+        [(4, 1), (12, 3), (12, 11), (20, 2), (20, 12), (20, 17), (40, 18), (40, 37)]
+    {
+        simulate(0..1, move |cluster| async move {
+            cluster.stop_faults().await;
+            let victim = cluster.process();
+            let mut watch = victim.client().watch("a").await.unwrap();
+            let seen = victim.spawn(async move { watch.next().await.unwrap().entry.value });
+            let strike = async {
+                sleep(strikes * SECOND).await;
+                victim.leave_half_open(SECOND).await;
+            };
+            tokio::join!(victim.cut_off(cut * SECOND), strike);
+            cluster.client().put("a", "1").await.unwrap();
+            let seen = timeout(40 * SECOND, seen).await;
+            assert!(seen.is_ok(), "the watch is silent: {cut} s, {strikes} s");
+        });
+    }
+}
