@@ -3,8 +3,7 @@
 //! Often one thread frees the memory that another one has allocated, and the sizes change with each
 //! batch. Under this load mimalloc takes 7 to 14 % less CPU than glibc's allocator (the Kubernetes
 //! mix of `benches`). It returns memory to the system one second after it was freed. mimalloc 2
-//! does so after 10 ms and takes 10 % more CPU. Huge pages are off (`no_thp`), because the kernel
-//! clears each of them as a whole while clients wait.
+//! does so after 10 ms and takes 10 % more CPU.
 //!
 //! mimalloc's own statistics are too slow for a release build.
 #![expect(unsafe_code, reason = "an allocator is an unsafe trait; proofs below")]
@@ -28,6 +27,14 @@ static ALLOCATOR: Counting = Counting;
 // SAFETY: this is the declaration of `mimalloc.h`. Any thread may call the function at any time.
 unsafe extern "C" {
     safe fn mi_collect(force: bool);
+}
+
+/// Turns huge pages off, because the kernel clears each as a whole while clients wait, and keeps it
+/// as a whole. mimalloc's `no_thp` only stops asking for them, and some systems give them unasked.
+/// Child processes inherit the setting, so the commands that run a user's program do not call this.
+pub(crate) fn refuse_huge_pages() {
+    // An error is ignored, because a sandbox may forbid the call.
+    let _ = rustix::thread::disable_transparent_huge_pages(true);
 }
 
 /// Lets the member measure the heap, and return its free memory.

@@ -42,6 +42,7 @@ fn main() -> ExitCode {
 }
 
 fn serve(args: &[OsString]) -> ExitCode {
+    allocator::refuse_huge_pages();
     match config::from_process() {
         Ok(Command::Run(config)) => run(*config),
         Ok(Command::Help(text)) => print(&text),
@@ -103,6 +104,7 @@ async fn operate(member: Member, config: &Config) -> Result<i32, Error> {
 
 /// Runs a proxy. It logs as etcd's proxies do: JSON lines on the standard error.
 fn run_proxy(proxy: Proxy, args: &[OsString]) -> ExitCode {
+    allocator::refuse_huge_pages();
     match command::parse(proxy, args) {
         Ok(Parsed::Help(text)) => print(&text),
         Ok(Parsed::Run(order)) => match open_log(&order.log()) {

@@ -177,3 +177,9 @@ async fn memory_can_be_locked() {
     let locked = server.process_status("VmLck");
     assert!(locked > 1000, "{locked} KiB: {said}");
 }
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
+async fn a_member_gets_no_huge_pages() {
+    assert_eq!(Server::start("huge-pages", &[]).await.process_status("THP_enabled"), 0);
+}
