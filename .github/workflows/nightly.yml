@@ -85,7 +85,7 @@ jobs:
       - uses: ./.github/actions/micromamba
       - run: sudo apt-get update && sudo apt-get install --yes musl-tools
       # The kubelet of the part `chart` needs control groups of version 1, which these machines lack.
-      - run: .ci/outside twin imports logs guests files clients tutorial faults kubernetes archive damage models takeovers controls
+      - run: .ci/outside twin imports logs guests files clients tutorial faults bugs kubernetes archive damage models takeovers controls
       - if: failure()
         uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
         with:

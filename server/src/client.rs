@@ -81,7 +81,8 @@ impl Client {
     }
 
     /// The transport for a call whose timeout starts now.
-    fn timed(&self) -> Transport {
+    #[doc(hidden)]
+    pub fn timed(&self) -> Transport {
         match Instant::now().checked_add(self.timeout) {
             Some(deadline) => self.transport.until(deadline),
             None => self.transport.clone(),

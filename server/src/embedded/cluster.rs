@@ -10,6 +10,7 @@ mod faults;
 mod relay_thread;
 
 use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
@@ -87,20 +88,38 @@ impl Cluster {
     ///
     /// # Errors
     /// As for [`Cluster::start`].
-    pub async fn start_with(size: usize, mut template: Config) -> Result<Cluster, Error> {
+    pub async fn start_with(size: usize, template: Config) -> Result<Cluster, Error> {
+        Cluster::start_prepared(size, template, false, |_, _, _| Ok(())).await
+    }
+
+    /// The start for `holdfast test-cluster`.
+    ///
+    /// With `reads_tls`, the relay decrypts the connections, so that all faults work on them. It
+    /// shows the members' certificate to both sides. `fill` may fill a member's data directory. It
+    /// also gets the member's index, and the names and peer addresses of all members.
+    #[doc(hidden)]
+    pub async fn start_prepared(
+        size: usize,
+        mut template: Config,
+        reads_tls: bool,
+        fill: impl Fn(&Path, usize, &[(String, SocketAddr)]) -> Result<(), Error>,
+    ) -> Result<Cluster, Error> {
         if size == 0 {
             return Err(ConfigError::OutOfRange("size").into());
         }
         let folder = temporary_folder()?;
         let name = |index: usize| format!("m{index}");
         let reserve = || Reservation::new((Ipv4Addr::LOCALHOST, 0).into());
-        let mut all_ports = Vec::new();
+        let (mut all_ports, mut members) = (Vec::new(), Vec::new());
         for index in 0..size {
             let (clients, peers) = (reserve()?, reserve()?);
             template = template.initial_member(name(index), peers.address);
+            members.push((name(index), peers.address));
             all_ports.push([clients, peers, reserve()?]);
         }
-        let mut cluster = Cluster { seats: Vec::new(), relay: RelayThread::start()?, folder };
+        (0..size).try_for_each(|index| fill(&folder.path().join(name(index)), index, &members))?;
+        let relay = RelayThread::start(reads_tls.then(|| template.client_tls_options()))?;
+        let mut cluster = Cluster { seats: Vec::new(), relay, folder };
         for (index, ports) in all_ports.into_iter().enumerate() {
             let data_dir = cluster.folder.path().join(name(index));
             let config = template.clone().name(name(index)).data_dir_of_cluster(data_dir);
@@ -126,6 +145,12 @@ impl Cluster {
     /// also reconnect to members that were restarted.
     pub fn client(&self) -> Client {
         self.client_through(Some(&self.relay.handle))
+    }
+
+    /// A client that no fault of the relay hits.
+    #[doc(hidden)]
+    pub fn direct_client(&self) -> Client {
+        self.client_through(None)
     }
 
     fn client_through(&self, relay: Option<&RelayHandle>) -> Client {

@@ -165,6 +165,10 @@ impl Config {
         self
     }
 
+    pub(super) fn client_tls_options(&self) -> TlsOptions {
+        self.settings.tls.clients.clone()
+    }
+
     /// Serves etcd's API over gRPC and HTTP at this address. Port 0 means a free port, which
     /// [`Member::client_address`](crate::Member::client_address) tells.
     pub fn listen_clients(self, address: impl Into<SocketAddr>) -> Config {

@@ -34,7 +34,10 @@ pub(super) struct Child {
 pub(super) struct Paused(Vec<Pid>);
 
 /// The signals that end a run.
-pub(super) struct Signals(Vec<(Signal, unix::Signal)>);
+pub(super) struct Signals {
+    streams: Vec<(Signal, unix::Signal)>,
+    pub has_arrived: bool,
+}
 
 impl Child {
     pub(super) fn start(mut command: Command) -> io::Result<Child> {
@@ -147,15 +150,16 @@ impl Signals {
         let streams = wanted.map(|it| Ok((it, unix::signal(SignalKind::from_raw(it.as_raw()))?)));
         let streams: std::io::Result<_> = streams.collect();
         streams
-            .map(Signals)
+            .map(|streams| Signals { streams, has_arrived: false })
             .map_err(|error| Fault::system("cannot listen for signals", "the process", error))
     }
 
     pub(super) async fn next(&mut self) -> Signal {
         poll_fn(|context| {
-            let mut streams = self.0.iter_mut();
+            let mut streams = self.streams.iter_mut();
             let arrived = streams
                 .find_map(|(it, stream)| stream.poll_recv(context).is_ready().then_some(*it));
+            self.has_arrived |= arrived.is_some();
             arrived.map_or(Poll::Pending, Poll::Ready)
         })
         .await

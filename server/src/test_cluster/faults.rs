@@ -1,20 +1,23 @@
 //! Plays the faults of a seed on a real cluster, and prints each when it strikes.
 //!
 //! Faults with a duration run one after another. Lost answers and broken streams have no duration,
-//! so many of them are injected concurrently.
+//! so many of them are injected concurrently. If the command has leases or watches, up to half of the
+//! turns go to the faults of `aimed.rs`.
 
-use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::convert::Infallible;
-use std::time::{Duration, Instant};
+use std::future::pending;
+use std::time::Duration;
 
 use holdfast_core::support::rng::Rng;
 use holdfast_fault_relay::relay::Relay;
 use holdfast_fault_relay::schedule::{Kind, Planned, schedule, stream_breaks};
-use holdfast_server::{Cluster, Error};
+use holdfast_server::{Client, Cluster, Error};
 use tokio::time::{sleep, timeout};
 
 use super::child::Child;
-use super::say;
+use super::tally::Tally;
+use super::{aimed, say};
 
 /// The longest lease TTL that a fault tries to outlast: the default for etcd's Go sessions.
 const TTL_MAX: Duration = Duration::from_secs(60);
@@ -23,33 +26,39 @@ const TTL_MAX: Duration = Duration::from_secs(60);
 /// of ten seconds. With longer faults, few would fit into a run.
 const LASTS_MAX: Duration = Duration::from_secs(12);
 
-pub(super) struct Player<'a> {
-    seed: u64,
-    child: Option<&'a Child>,
-    may_crash: bool,
-    began: Cell<Instant>,
-    played: Cell<usize>,
+#[derive(Clone, Copy)]
+enum Turn {
+    Watches,
+    Locks,
+    Schedule,
 }
 
-impl<'a> Player<'a> {
-    pub(super) fn new(seed: u64, child: Option<&'a Child>, may_crash: bool) -> Player<'a> {
-        say(format_args!("the faults of seed {seed} begin after the first connection"));
-        Player { seed, child, may_crash, began: Cell::new(Instant::now()), played: Cell::new(0) }
-    }
+/// The seed chooses the first turn, so that short runs meet all faults when they are repeated.
+const TURNS: [Turn; 4] = [Turn::Watches, Turn::Locks, Turn::Schedule, Turn::Schedule];
 
+pub(super) struct Player<'a> {
+    pub seed: u64,
+    pub chosen: &'a BTreeSet<Kind>,
+    pub child: Option<&'a Child>,
+    pub operator: &'a Client,
+    pub tally: &'a Tally,
+}
+
+impl Player<'_> {
     /// Injects faults for ever. Returns only if the cluster fails.
     pub(super) async fn play(&self, cluster: &mut Cluster) -> Error {
+        say(format_args!("the faults of seed {} begin after the first connection", self.seed));
         // Faults begin when the command first uses the cluster, because it may compile first, for a
         // varying time.
         while !cluster.relay().was_used() {
             sleep(Duration::from_millis(10)).await;
         }
-        self.began.set(Instant::now());
+        self.tally.start_clock();
         let relay = cluster.relay().clone();
         tokio::select! {
             biased;
-            never = self.lose_answers(&relay) => match never {},
-            never = self.break_streams(&relay) => match never {},
+            never = self.lose_answers(&relay), if self.chosen.contains(&Kind::LoseAnswer) => match never {},
+            never = self.break_streams(&relay), if self.chosen.contains(&Kind::BreakStream) => match never {},
             error = self.play_in_turn(cluster) => error,
         }
     }
@@ -60,7 +69,7 @@ impl<'a> Player<'a> {
         loop {
             relay.lose_answer_after(rng.between(1, 8));
             relay.next_lost_answer().await;
-            self.strike(
+            self.tally.strike(
                 Kind::LoseAnswer,
                 "a write or a transaction is carried out, and its connection breaks",
             );
@@ -75,7 +84,7 @@ impl<'a> Player<'a> {
             for after in stream_breaks(&mut rng) {
                 relay.break_stream(after);
                 relay.next_broken_stream().await;
-                self.strike(
+                self.tally.strike(
                     Kind::BreakStream,
                     "a connection breaks before the next message of a stream",
                 );
@@ -84,18 +93,45 @@ impl<'a> Player<'a> {
     }
 
     async fn play_in_turn(&self, cluster: &mut Cluster) -> Error {
-        let is_played = |kind: Kind| !kind.is_trap() && (kind != Kind::Crash || self.may_crash);
-        let mut faults = schedule(self.seed).filter(|fault| is_played(fault.kind));
-        let mut lasts = Duration::ZERO;
+        let is_played = |kind: &Kind| !kind.is_trap() && self.chosen.contains(kind);
+        if !self.chosen.iter().any(is_played) {
+            return pending().await;
+        }
+        let mut faults = schedule(self.seed).filter(|fault| is_played(&fault.kind));
+        let mut turns = TURNS.into_iter().cycle().skip(self.seed as usize % TURNS.len());
+        let (mut rng, mut lasts) = (Rng::new(self.seed).fork(3), Duration::ZERO);
         loop {
-            let mut fault = faults.next().expect("a schedule has no end").at_most(LASTS_MAX);
-            // This pause lets the command work without a fault for at least half of the time.
-            sleep(lasts.max(Duration::from_millis(fault.rng.between(500, 4_000)))).await;
-            lasts = fault.lasts(cluster.relay().longest_ttl(TTL_MAX));
-            if let Err(error) = self.inject(cluster, fault, lasts).await {
-                say(format_args!("the faults end here: {error}"));
-                return error;
-            }
+            // This pause lets the command work without a fault for about half of the time.
+            sleep(lasts.max(Duration::from_millis(rng.between(500, 4_000)))).await;
+            lasts = loop {
+                let (relay, turn) = (cluster.relay(), turns.next().expect("a cycle has no end"));
+                let ttl = relay.longest_ttl(TTL_MAX);
+                let kind = Kind::CompactDuringReconnect;
+                match turn {
+                    Turn::Watches if is_played(&kind) && relay.is_exposed_to(kind) => {
+                        let lasts = Duration::from_millis(rng.between(200, 3_000));
+                        aimed::compact_past_watches(relay, self.operator, self.tally, lasts).await;
+                        break lasts;
+                    }
+                    Turn::Locks if is_played(&Kind::Pause) && !ttl.is_zero() => {
+                        let stall = aimed::stall_holders(relay, self.operator, self.tally, ttl);
+                        if let Some(lasts) = stall.await {
+                            break lasts;
+                        }
+                    }
+                    Turn::Schedule => {
+                        let fault =
+                            faults.next().expect("a schedule has no end").at_most(LASTS_MAX);
+                        let lasts = fault.lasts(ttl);
+                        if let Err(error) = self.inject(cluster, fault, lasts).await {
+                            say(format_args!("the faults end here: {error}"));
+                            return error;
+                        }
+                        break lasts;
+                    }
+                    Turn::Watches | Turn::Locks => {}
+                }
+            };
         }
     }
 
@@ -105,7 +141,7 @@ impl<'a> Player<'a> {
         mut fault: Planned,
         lasts: Duration,
     ) -> Result<(), Error> {
-        let tell = |what: &str| self.strike(fault.kind, what);
+        let tell = |what: &str| self.tally.strike(fault.kind, what);
         let time = format!("{:.1} s", lasts.as_secs_f64());
         let member = victim(cluster, &mut fault.rng);
         match fault.kind {
@@ -140,7 +176,7 @@ impl<'a> Player<'a> {
         mut fault: Planned,
         lasts: Duration,
     ) -> Result<(), Error> {
-        let tell = |what: &str| self.strike(fault.kind, what);
+        let tell = |what: &str| self.tally.strike(fault.kind, what);
         let time = format!("{:.1} s", lasts.as_secs_f64());
         match fault.kind {
             // Cut only some connections: two clients can both believe that they hold a lock only if
@@ -161,14 +197,11 @@ impl<'a> Player<'a> {
                 let _paused = self.child.map(Child::pause);
                 cluster.pause(lasts).await;
             }
-            Kind::CompactDuringReconnect => {
-                tell(&format!("watches get nothing for {time}, and break after a compaction"));
-                if let Err(error) = cluster.compact_during_reconnect(lasts).await {
-                    self.tell(fault.kind, &format!(
-                        "skipped the compaction, which needs a majority and no authentication: {error}"
-                    ));
-                }
+            Kind::CompactDuringReconnect if cluster.relay().is_exposed_to(fault.kind) => {
+                aimed::compact_past_watches(cluster.relay(), self.operator, self.tally, lasts)
+                    .await;
             }
+            Kind::CompactDuringReconnect => {}
             Kind::DelayAnswers => {
                 tell(&format!("requests pass, and their answers wait for {time}"));
                 cluster.delay_answers(lasts).await;
@@ -186,23 +219,6 @@ impl<'a> Player<'a> {
             kind => unreachable!("{kind:?} is no fault of clients that takes time"),
         }
         Ok(())
-    }
-
-    fn strike(&self, kind: Kind, what: &str) {
-        self.played.update(|played| played + 1);
-        self.tell(kind, what);
-    }
-
-    fn tell(&self, kind: Kind, what: &str) {
-        let at = self.began.get().elapsed().as_secs_f64();
-        say(format_args!("{at:6.1} s  {}: {what}", kind.name()));
-    }
-
-    pub(super) fn summarise(&self) {
-        match self.played.get() {
-            0 => say("warning: skipped all faults: the run has ended before the first one"),
-            count => say(format_args!("faults played: {count}; --seed {} repeats them", self.seed)),
-        }
     }
 }
 

@@ -79,7 +79,7 @@ impl Cluster {
     pub async fn compact_during_reconnect(&self, lasts: Duration) -> Result<(), Error> {
         let compact = async {
             sleep(lasts).await;
-            self.client_through(None).compact_all().await
+            self.direct_client().compact_all().await
         };
         self.relay().starve_watches(compact).await
     }

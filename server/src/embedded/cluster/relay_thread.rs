@@ -2,15 +2,18 @@
 //!
 //! It has an event loop of its own, because a test may block its runtime while a client works.
 
+use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_client::options::PINGS;
-use holdfast_core::store::Fault;
+use holdfast_core::store::{Cause, Fault};
 use holdfast_fault_relay::relay::{Path, Relay};
 use holdfast_host::start::supervisor;
-use holdfast_net::runtime::tokio_runtime::bind;
+use holdfast_net::runtime::socket::Socket;
+use holdfast_net::runtime::tokio_runtime::{TokioRuntime, bind};
+use holdfast_tls::{Credentials, Side, TlsOptions};
 use tokio::io::{DuplexStream, duplex};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
@@ -42,15 +45,29 @@ pub(super) struct RelayThread {
     thread: Option<std::thread::JoinHandle<()>>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(super) struct RelayHandle {
     pub relay: Arc<Relay>,
+    /// The credentials towards clients and towards members, if the relay decrypts connections.
+    tls: Option<(Arc<Credentials>, Arc<Credentials>)>,
     /// Weak, because a client with a strong handle would keep the event loop's descriptors open.
     event_loop: std::sync::Weak<Handle>,
 }
 
+impl fmt::Debug for RelayHandle {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.relay.fmt(out)
+    }
+}
+
 impl RelayThread {
-    pub(super) fn start() -> Result<RelayThread, Fault> {
+    pub(super) fn start(tls: Option<TlsOptions>) -> Result<RelayThread, Fault> {
+        let open = |options| Credentials::open(options, "".as_ref(), &[]);
+        // Only the credentials for peers can dial.
+        let both =
+            |it: TlsOptions| Ok((open(it.clone())?, open(TlsOptions { side: Side::Peers, ..it })?));
+        let tls: Result<_, Cause> = tls.map(both).transpose();
+        let tls = tls.map_err(|cause| Fault::new("cannot set up TLS", "the relay", cause))?;
         let (stop, (report, reported)) = (Arc::new(Notify::new()), std::sync::mpsc::channel());
         let stopped = stop.clone();
         let run = move || match supervisor::event_loop() {
@@ -65,7 +82,7 @@ impl RelayThread {
         let thread =
             thread.map_err(|error| Fault::system("cannot start a thread", "the relay", error))?;
         let event_loop = reported.recv().expect("the thread reports first")?;
-        let handle = RelayHandle { relay: Arc::default(), event_loop };
+        let handle = RelayHandle { relay: Arc::default(), tls, event_loop };
         Ok(RelayThread { handle, stop, thread: Some(thread) })
     }
 }
@@ -100,31 +117,41 @@ impl RelayHandle {
         let listener = bind(address, false).and_then(|socket| socket.listen(BACKLOG));
         let listener = listener.map_err(|error| Error::Listen { address, kind: error.kind() })?;
         let target = member.client_address().expect("a member of a cluster listens");
-        let (relay, shared) = (self.relay.clone(), member.shared.clone());
+        let (handle, shared) = (self.clone(), member.shared.clone());
         Ok(event_loop.spawn(async move {
             drop(shared.ready().await);
             tokio::select! {
                 biased;
                 _ = shared.outcome.wait() => {}
-                () = accept(listener, index, target, relay) => {}
+                () = handle.accept(listener, index, target) => {}
             }
         }))
     }
-}
 
-async fn accept(listener: TcpListener, index: usize, target: SocketAddr, relay: Arc<Relay>) {
-    loop {
-        let Ok((client, _)) = listener.accept().await else {
-            tokio::time::sleep(ACCEPT_AGAIN).await;
-            continue;
+    async fn accept(&self, listener: TcpListener, index: usize, target: SocketAddr) {
+        loop {
+            match listener.accept().await {
+                Ok((client, _)) => drop(tokio::spawn(self.clone().carry(client, index, target))),
+                Err(_) => tokio::time::sleep(ACCEPT_AGAIN).await,
+            }
+        }
+    }
+
+    /// Returns `None` if the connection could not be set up. The client then sees it close.
+    async fn carry(self, client: TcpStream, index: usize, target: SocketAddr) -> Option<()> {
+        let member = TcpStream::connect(target).await.ok()?;
+        client.set_nodelay(true).and(member.set_nodelay(true)).ok()?;
+        let path = Path { member: Some(index), probes_after: Some(PROBES_OVER_TCP) };
+        let Some((outer, inner)) = &self.tls else {
+            self.relay.carry_on(path, client, member, |_, _| ()).await;
+            return Some(());
         };
-        let relay = relay.clone();
-        tokio::spawn(async move {
-            let member = TcpStream::connect(target).await?;
-            client.set_nodelay(true).and(member.set_nodelay(true))?;
-            let path = Path { member: Some(index), probes_after: Some(PROBES_OVER_TCP) };
-            relay.carry_on(path, client, member, |_, _| ()).await;
-            std::io::Result::Ok(())
-        });
+        let (runtime, mut client, member) =
+            (TokioRuntime::new(), Socket::Tcp(client), Socket::Tcp(member));
+        let session = holdfast_tls::accept::accept(&runtime, outer, &mut client, &[]).await?;
+        let member =
+            holdfast_tls::dial::dial(&runtime, inner, member, &target.to_string()).await.ok()?;
+        self.relay.carry_on(path, session.on(client), member, |_, _| ()).await;
+        Some(())
     }
 }
