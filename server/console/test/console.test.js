@@ -80,7 +80,7 @@ test("a search finds a part of a name, and a value can be copied and downloaded"
   await put("/find/a-Needle-b", [0, 255, 65]);
   await open("keys");
   await page.getByLabel("Prefix").fill("nEEdle");
-  await press("Search");
+  await page.keyboard.press("Enter");
   await card("Found keys").getByRole("link").click();
   const download = page.waitForEvent("download");
   await press("Download");
@@ -121,6 +121,28 @@ test("values have their formats, and two versions have a difference", async () =
   await page.getByRole("button", { name: "Compare" }).nth(1).click();
   await sees("from version 5 to 6");
   assert.deepEqual([await texts("del"), await texts("ins")], [['  "on": true'], ['  "on": "{,}"']]);
+});
+
+test("a comparison marks the changed part of a long line, and printable Unicode stays as it is", async () => {
+  const [key, long] = ["/app-text/cafe\u0301 👩\u200d💻 ❤️", "x".repeat(2500)];
+  for (const word of ["old", "newer 👩\u200d💻"]) await put(key, `${long}${word}${long}`);
+  await open("key", { key });
+  await page.getByRole("button", { name: "Compare" }).nth(1).click();
+  await sees("from version 1 to 2");
+  assert.deepEqual([await texts("del b"), await texts("ins b")], [["old"], ["newer 👩\u200d💻"]]);
+  await open("keys", { prefix: "/app-text/" });
+  await page.locator("td a").waitFor();
+  assert.deepEqual(await texts("td a"), [key.slice("/app-text/".length)]);
+});
+
+test("a key leads to its lease, which shows the time left", async () => {
+  await call("lease/grant", { ID: 8, TTL: 100 });
+  await put("/leased", "x", 8);
+  await open("key", { key: "/leased" });
+  await page.getByRole("link", { name: "0000000000000008" }).click();
+  await sees(/\d+ s of 100 s/, card("Time left"));
+  await call("lease/revoke", { ID: 8 });
+  await sees("This lease has ended", card("Time left"));
 });
 
 test("the page of a key has its history command, quoted for a shell", async () => {
@@ -215,6 +237,11 @@ test("a restricted user sees only the permitted keys", async () => {
   await open("keys");
   await logIn("bob", "wrong");
   await sees("invalid user ID or password");
+  await ctl("--user=root:r user add robot --no-password");
+  const refused = page.waitForResponse("**/api/login");
+  await logIn("robot", "any");
+  assert.equal((await refused).status(), 400);
+  await sees("invalid user ID or password");
   await logIn("bob", "b");
   await sees("1 key,");
   await sees("/app/config", card("Folders and keys"));
@@ -247,7 +274,9 @@ test("lost members, a lost majority and a lost connection are shown", async () =
   ]) {
     members[at].kill("SIGKILL");
     await sees(text);
+    if (at === 2) await sees(/m3 is unreachable\..* start it again\. .*member replace/);
     if (at !== 1) continue;
+    await sees("The majority is lost");
     await open("key", { key: "/app/config" });
     await sees(/may be stale, because this member has no leader\..* \d+:\d\d/);
     await open("cluster");

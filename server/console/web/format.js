@@ -32,6 +32,9 @@ export function time(milliseconds) {
   return date.toLocaleString("en-GB", { timeStyle: "medium", ...(!isToday && { dateStyle: "medium" }) });
 }
 
+/** @param {Reading} origin */
+export const origin = (origin) => `read at ${time(origin.time)} from ${origin.member}`;
+
 /** A key can have a megabyte. @param {string} text */
 export const shortened = (text) => (text.length > 300 ? `${text.slice(0, 200)}…${text.slice(-60)}` : text);
 

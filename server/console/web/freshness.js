@@ -31,7 +31,7 @@ export async function freshness(signal, isLive) {
   }
   /** @param {string | null} warning */
   function show(warning) {
-    update(text, warning ?? "This member is current again, but these data may have been read while it was stale.");
+    update(text, warning ?? "The member is current now, but these data may have been read from a stale one.");
     root.hidden = !warning && (isLive || root.hidden);
   }
   root.hidden = true;

@@ -1,6 +1,6 @@
 // The frame of the console: navigation, the colour scheme, and the login.
 
-import { ask, forgetToken, hasToken, logIn, login, logOut } from "./api.js";
+import { ask, forgetToken, hasToken, logIn, login, logOut, serving } from "./api.js";
 import { button, element, update } from "./dom.js";
 import { freshness } from "./freshness.js";
 import { clusterPage } from "./pages/cluster.js";
@@ -36,6 +36,14 @@ const account = button("", async () => {
   else showLogin("This tab has forgotten your token. A copy of it stays valid until it expires.");
 });
 let visit = new AbortController();
+/** The tab and the user of the current page. @type {{ tab: string, user: string } | null} */
+let place = null;
+
+function showPlace() {
+  if (!place) return update(viewer);
+  document.title = `${place.tab} · ${serving.member} · Holdfast`;
+  update(viewer, place.user && `${place.user} on `, serving.member);
+}
 
 /** Ends the requests of the current page, and returns the signal for those of the next. */
 function leave() {
@@ -51,9 +59,9 @@ async function navigate() {
     const session = await ask("session", {}, signal);
     const [, name = "", query] = /^#(\w*)\??(.*)/.exec(location.hash) ?? [];
     const [tab, page] = PAGES.get(name) ?? (session.is_root ? ["Cluster", clusterPage] : ["Keys", keysPage]);
-    document.title = `${tab} · ${session.member} · Holdfast`;
+    place = { tab, user: session.user };
+    showPlace();
     for (const link of tabs) link.ariaCurrent = link.textContent === tab ? "page" : null;
-    update(viewer, session.user && `${session.user} on `, session.member);
     update(account, hasToken() ? "Log out" : "Log in");
     account.hidden = !session.user;
     const warning = await freshness(signal, page === clusterPage || page === loadPage);
@@ -88,7 +96,8 @@ function showLogin(note = hasToken() ? "Your login has ended." : "Use a user of 
     );
   });
   forgetToken();
-  update(viewer);
+  place = null;
+  showPlace();
   account.hidden = true;
   main.replaceChildren(form);
   name.focus();
@@ -108,5 +117,6 @@ document.body.append(
 );
 setScheme(localStorage.getItem("holdfast-scheme") ?? undefined);
 login.addEventListener("required", () => showLogin());
+serving.addEventListener("change", showPlace);
 addEventListener("hashchange", navigate);
 navigate();

@@ -24,12 +24,16 @@ interface Answers {
   load: Load;
   leases: Page<Lease>;
   lease: Page<string>;
+  /** Null if the lease has ended. */
+  ttl: { left: number; granted: number } | null;
 }
 
 type Cursor = string | number;
 type Fields = Record<string, Cursor | boolean>;
 type Child = Node | string | false | null | undefined;
-type Page<Row> = { rows: Row[]; next: Cursor | null };
+/** Which member has given an answer, and when it was asked. */
+type Reading = { member: string; time: number };
+type Page<Row> = { rows: Row[]; next: Cursor | null; origin?: Reading };
 /** A column's title, its cell for a row, and a class for its cells. */
 type Column<Row> = [string, (row: Row) => Child | Child[], string?];
 type Session = { member: string; user: string; is_root: boolean };
@@ -105,7 +109,10 @@ interface Entry {
 type Version = { revision: number; version: number; bytes: number; read_at: number };
 /** A deletion has the version 0. */
 type Change = { key: string; is_cut: boolean; revision: number; version: number; bytes: number };
-type WatchLine = { events: Change[]; is_overrun: boolean } | { error: { message: string } };
+/** The changes of one revision that are too many to list. */
+type Bulk = { revision: number; puts: number; deletes: number };
+/** No change up to `revision` will follow. */
+type WatchLine = { events: Change[]; summaries?: Bulk[]; revision?: number; is_overrun: boolean };
 
 interface Value {
   format: "kubernetes" | "text" | "bytes";

@@ -23,6 +23,9 @@ export const empty = (text) => element("p", "state", text);
 
 export const loading = () => element("p", { class: "state loading", role: "status" }, "Loading…");
 
+/** @param {string} text */
+export const warning = (text) => element("p", "notice warn", text);
+
 /** @param {unknown} error */
 export function failure(error) {
   return element("p", { class: "notice bad", role: "alert" }, error instanceof Error ? error.message : String(error));
@@ -42,6 +45,9 @@ export function keyLink(key, label = key, query = {}) {
 export function prefixLink(prefix, label = prefix) {
   return element("a", { class: "key folder", href: address("keys", { prefix }) }, format.shortened(label));
 }
+
+/** @param {string} id */
+export const leaseLink = (id) => element("a", { class: "key folder", href: address("lease", { id }) }, id);
 
 /** @param {Entry} entry @param {string} label */
 export const entryLink = (entry, label = entry.name) => (entry.is_folder ? prefixLink : keyLink)(entry.name, label);
@@ -97,11 +103,12 @@ export function paged(load, render, name = "") {
   let next = null;
   let asked = 0;
   const body = element("div", "scroll", loading());
-  const number = element("span");
+  const [number, origin] = [element("span"), element("span", "origin")];
   const back = button("Previous", () => trail.length > 1 && show(trail.slice(0, -1)));
   const forth = button("Next", () => next !== null && show([...trail, next]));
   const retry = button("Try again", () => show());
-  const footer = element("footer", { hidden: "hidden" }, retry, number, back, forth);
+  const pager = element("span", "tools", retry, number, back, forth);
+  const footer = element("footer", { hidden: "hidden" }, origin, pager);
 
   async function show(cursors = trail) {
     const own = ++asked;
@@ -118,7 +125,9 @@ export function paged(load, render, name = "") {
     update(number, `Page ${trail.length}`);
     // A disabled button would lose the focus.
     [back.ariaDisabled, forth.ariaDisabled] = [String(trail.length === 1), String(next === null)];
-    [retry.hidden, footer.hidden] = [!hasFailed, !hasFailed && trail.length === 1 && next === null];
+    update(origin, !hasFailed && page.origin && format.origin(page.origin));
+    [retry.hidden, pager.hidden] = [!hasFailed, !hasFailed && trail.length === 1 && next === null];
+    footer.hidden = pager.hidden && !origin.hasChildNodes();
   }
   return { root: element("div", "", body, footer), refresh: () => show() };
 }

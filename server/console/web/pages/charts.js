@@ -1,6 +1,7 @@
 // The live charts of requests and latency.
 
-import { element } from "../dom.js";
+import { read } from "../api.js";
+import { element, update } from "../dom.js";
 import * as format from "../format.js";
 import { card } from "../widgets.js";
 
@@ -34,24 +35,29 @@ export function charts(signal) {
   ]);
   const newest = () => points.at(-1)?.[0] ?? 0;
 
-  /** @param {Point[]} added */
-  function add(added) {
+  const notes = [element("span"), element("span")];
+  let member = "";
+
+  /** Each member has its own points, so another member's begin a new chart. @returns {Promise<void>} */
+  async function refresh() {
+    const after = newest();
+    const { answer: added, origin } = await read("history", { after }, signal);
+    if (origin.member !== member) {
+      [member, points] = [origin.member, []];
+      if (after) return refresh();
+    }
     const first = added[0]?.[0];
-    if (first === undefined) return;
-    points = points.filter(([time]) => time < first && time > first - HOUR_MS);
-    if (points.length && first - newest() > GAP_MS) points.push([first - 1, []]);
-    points.push(...added);
+    if (first !== undefined) {
+      points = points.filter(([time]) => time < first && time > first - HOUR_MS);
+      if (points.length && first - newest() > GAP_MS) points.push([first - 1, []]);
+      points.push(...added);
+    }
+    for (const note of notes) update(note, `${member}, last hour`);
     requests.draw(points, 0);
     latency.draw(points, 3);
   }
-  const note = "this member, last hour";
-  const root = element(
-    "div",
-    "pair",
-    card("Requests a second", note, requests.root),
-    card("Latency", note, latency.root),
-  );
-  return { root, newest, add };
+  const cards = [card("Requests a second", notes[0], requests.root), card("Latency", notes[1], latency.root)];
+  return { root: element("div", "pair", cards), refresh };
 }
 
 /**

@@ -3,9 +3,9 @@
 import { ask, repeat } from "../api.js";
 import { element, update } from "../dom.js";
 import * as format from "../format.js";
-import { badge, bar, card, delivered, detail, empty, failure, list, loading, table } from "../widgets.js";
+import { badge, bar, card, delivered, detail, empty, failure, list, loading, table, warning } from "../widgets.js";
 import { charts } from "./charts.js";
-import { NEARLY_FULL, nameOf, problems, whyFull } from "./health.js";
+import { absences, NEARLY_FULL, nameOf, problems, whyFull } from "./health.js";
 
 /** @type {Record<string, string>} */
 const REASONS = {
@@ -99,14 +99,11 @@ export function clusterPage(_, signal) {
   );
 
   async function refresh() {
-    const [cluster, points] = await Promise.all([
-      ask("cluster", {}, signal),
-      ask("history", { after: plots.newest() }, signal),
-    ]);
+    const [cluster] = await Promise.all([ask("cluster", {}, signal), plots.refresh()]);
     const others = cluster.members.flatMap(({ name, summary }) =>
       summary?.repaired ? `${summary.repaired} on ${name}` : [],
     );
-    update(head, problems(cluster).map(failure), figures(cluster), takeover(cluster));
+    update(head, problems(cluster).map(failure), absences(cluster).map(warning), figures(cluster), takeover(cluster));
     full.refresh(cluster);
     update(identity, `cluster ${cluster.id}`, cluster.version && ` · API ${cluster.version}`);
     update(repaired, others.join(", "));
@@ -118,7 +115,6 @@ export function clusterPage(_, signal) {
         text: it.text.replace(/\bn([\da-f]{8,16})\b/g, (_, id) => nameOf(cluster, id)),
       })),
     );
-    plots.add(points);
   }
   repeat(signal, () => attempt(refresh));
   return [element("h1", "unseen", "Cluster"), root];
@@ -214,7 +210,7 @@ function archive(signal) {
   repeat(signal, async () => {
     const answer = await ask("archive", {}, signal).catch((error) => ({ listing: { error: String(error.message) } }));
     const listing = answer?.listing;
-    stretches.root.hidden = !listing || "error" in listing;
+    stretches.root.hidden = note.hidden = !listing || "error" in listing;
     if (!answer) return update(state, empty("This member keeps no archive. --archive-url turns it on."));
     if (!listing || "error" in listing) return update(state, listing ? failure(listing.error) : loading());
     update(state);

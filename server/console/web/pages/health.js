@@ -1,24 +1,19 @@
 // What needs attention in a cluster, and what helps.
 
-import { ask } from "../api.js";
+import { read } from "../api.js";
 import { element, update } from "../dom.js";
 import * as format from "../format.js";
-import { card, entryLink, failure, loading } from "../widgets.js";
+import { card, detail, entryLink, failure, loading } from "../widgets.js";
 import { stored } from "./treemap.js";
 
 /** Seconds. A change normally reaches the archive within two. */
 const ARCHIVE_LAG_MAX = 20;
 /** The alert rules use the same time. */
 const CERTIFICATE_MS = 7 * 24 * 3600 * 1000;
-const EXPLANATION_AGE_MS = 60000;
+/** The sizes need a scan of all keys. It is repeated after this time, or when this share of the bytes has changed. */
+const [EXPLANATION_AGE_MS, EXPLANATION_SHARE] = [60000, 0.02];
 /** The share of a quota or of a disk from which it needs attention. */
 export const NEARLY_FULL = 0.85;
-
-/** @type {Record<string, string>} */
-const ALARMS = {
-  NOSPACE: "Puts are refused. Delete keys and compact, or add space. Then run “ctl alarm disarm”.",
-  CORRUPT: "Its data differ from those of the other members. Replace it with “ctl member replace”.",
-};
 
 /** @param {Cluster} cluster @param {string} id */
 export const nameOf = (cluster, id) => cluster.members.find((it) => it.id === id)?.name || id;
@@ -37,13 +32,36 @@ export function problems(cluster) {
   const lag = Math.max(0, ...cluster.members.map((it) => it.summary?.archive_lag ?? 0));
   const full = quotaShare(cluster);
   return [
-    !cluster.leader && "This member has no leader. Writes fail until a majority of the voters is connected.",
-    ...cluster.alarms.slice(0, 10).map((it) => `Alarm ${it.kind} of ${nameOf(cluster, it.member)}. ${ALARMS[it.kind]}`),
+    !cluster.leader &&
+      "This member has no leader. Writes fail until a majority of the voters is connected. If that majority is lost for good, follow “The majority is lost” in docs/TROUBLESHOOTING.md.",
+    ...cluster.alarms
+      .slice(0, 10)
+      .map((it) => `Alarm ${it.kind} of ${nameOf(cluster, it.member)}. ${remedy(it.kind, cluster)}`),
     full >= NEARLY_FULL && `The store uses ${percent(full)} of its quota. Puts that do not fit are refused.`,
     lag >= ARCHIVE_LAG_MAX &&
       `The archive lacks the changes of the last ${format.duration(lag)}. The leader's log has the reason.`,
     ...cluster.members.flatMap(({ name, summary }) => (summary ? ofMember(name, summary, cluster) : [])),
   ].filter(Boolean);
+}
+
+/** What to do about each member that is down. @param {Cluster} cluster */
+export function absences({ members, takeover, leader }) {
+  return members.flatMap(({ id, name, problem }) => {
+    if (!problem) return [];
+    if (!name) return `${id} was added, and has not started. Start it, or run “ctl member remove ${id}”.`;
+    const lost = leader && !takeover ? ` If its data are lost, run “ctl member replace ${id}”.` : "";
+    return `${name} is ${problem}. Read its log, check its machine and network, and start it again.${lost}`;
+  });
+}
+
+/** @param {string} alarm @param {Cluster} cluster */
+function remedy(alarm, cluster) {
+  if (alarm !== "NOSPACE")
+    return "Its data differ from those of the other members. Replace it with “ctl member replace”.";
+  if (quotaShare(cluster) >= 7 / 8 || cluster.members.some((it) => it.summary?.is_disk_full)) {
+    return "Puts are refused. Delete keys and compact, or add space.";
+  }
+  return "Puts are refused, although there is room. The alarm normally ends by itself now. If it stays, “ctl alarm disarm” ends it.";
 }
 
 /** @param {string} name @param {Summary} summary @param {Cluster} cluster */
@@ -68,23 +86,44 @@ function ofMember(name, { fence, withdrawal, damaged, differs, disk, is_disk_ful
 export function whyFull(signal) {
   const body = element("div", "padded stack", loading());
   const root = card("Why the store is full", element("a", { href: "#keys", class: "folder" }, "Treemap"), body);
-  let last = { time: 0, compacted: 0 };
+  /** The last scan, and the cluster at its start. @type {{ time: number, cluster: Cluster, sizes?: { answer: Entry, origin: Reading } }=} */
+  let last;
+  let [isScanning, revision] = [false, 0];
+
+  function show() {
+    if (!last?.sizes) return;
+    update(
+      body,
+      explanation(last.cluster, last.sizes.answer, revision),
+      detail(`Sizes ${format.origin(last.sizes.origin)}`),
+    );
+  }
   /** @param {Cluster} cluster */
-  function refresh(cluster) {
+  function isOutdated({ bytes, old_bytes = 0 }) {
+    if (!last || Date.now() - last.time > EXPLANATION_AGE_MS) return true;
+    const changed = Math.abs(bytes - last.cluster.bytes) + Math.abs(old_bytes - (last.cluster.old_bytes ?? 0));
+    return changed > bytes * EXPLANATION_SHARE;
+  }
+  /** @param {Cluster} cluster */
+  async function refresh(cluster) {
     // A large put is refused long before the store reaches its quota.
     root.hidden = quotaShare(cluster) < (cluster.alarms.some((it) => it.kind === "NOSPACE") ? 0.5 : NEARLY_FULL);
-    if (root.hidden || (Date.now() - last.time < EXPLANATION_AGE_MS && last.compacted === cluster.compacted)) return;
-    last = { time: Date.now(), compacted: cluster.compacted };
-    ask("treemap", {}, signal).then(
-      (all) => update(body, explanation(cluster, all)),
-      (error) => update(body, failure(error)),
-    );
+    revision = cluster.revision;
+    show();
+    if (root.hidden || isScanning || !isOutdated(cluster)) return;
+    isScanning = true;
+    const sizes = await read("treemap", {}, signal).catch((error) => void update(body, failure(error)));
+    [last, isScanning] = [{ time: Date.now(), cluster, ...(sizes && { sizes }) }, false];
+    show();
   }
   return { root, refresh };
 }
 
-/** The large parts of the store, beginning with the largest. @param {Cluster} cluster @param {Entry} all */
-function explanation(cluster, all) {
+/**
+ * The large parts of the store, beginning with the largest.
+ * @param {Cluster} cluster @param {Entry} all @param {number} revision The newest one.
+ */
+function explanation(cluster, all, revision) {
   if (all.old_bytes === undefined) return failure("This member runs an older release, which cannot tell.");
   /** @param {Entry} entry */
   const old = (entry) => entry.old_bytes ?? 0;
@@ -92,6 +131,7 @@ function explanation(cluster, all) {
   const live = (entry) => stored(entry) - old(entry);
   /** @param {string} text */
   const code = (text) => element("code", "key", text);
+  const compaction = () => code(`holdfast ctl compaction ${revision}`);
   // A sample can miss a few large versions, but the store knows their sum.
   const history = cluster.old_bytes ?? 0;
   /** @type {[number, string, Child[]][]} */
@@ -101,7 +141,7 @@ function explanation(cluster, all) {
       "old versions",
       [
         ...(old(all) * 2 > history ? largest(all, old) : []),
-        code(`holdfast ctl compaction ${cluster.revision}`),
+        compaction(),
         " removes all old versions. Nobody can read or watch an earlier revision afterwards. ",
         code("--auto-compaction-retention=1h"),
         " lets the members compact regularly.",
@@ -112,7 +152,9 @@ function explanation(cluster, all) {
       "current keys and values",
       [
         ...largest(all, live),
-        "Delete keys and then compact, or raise ",
+        "Delete keys. When this command has the revision of the delete, run it: ",
+        compaction(),
+        ". Or raise ",
         code("--quota-backend-bytes"),
         " if the disks have room.",
       ],

@@ -1,10 +1,22 @@
 // The page of a key: its value, its versions, and the difference between two of them.
 
-import { ask } from "../api.js";
-import { button, element, update } from "../dom.js";
+import { ask, read, readPage, repeat } from "../api.js";
+import { address, button, element, reload, update } from "../dom.js";
 import * as format from "../format.js";
-import { badge, breadcrumbs, card, detail, empty, failure, list, loading, paged, table } from "../widgets.js";
-import { code, decoded, difference } from "./text.js";
+import {
+  badge,
+  breadcrumbs,
+  card,
+  detail,
+  empty,
+  failure,
+  leaseLink,
+  list,
+  loading,
+  paged,
+  table,
+} from "../widgets.js";
+import { code, decoded, difference, numbered } from "./text.js";
 
 const PAGE_LINES = 400;
 
@@ -12,9 +24,10 @@ const PAGE_LINES = 400;
 export function keyPage(query, signal) {
   const key = query.get("key") ?? "";
   const newest = Number(query.get("revision")) || 0;
-  /** The revisions at which the shown version and the one to compare it with are read. */
+  /** The revisions at which the shown version and the one to compare it with are read. 0 is the newest, or none. */
   const chosen = { shown: newest, other: 0 };
   const [content, facts, end] = [element("div", "", loading()), element("span", "tools"), element("div", "padded")];
+  const [origin, news] = [element("span", "origin"), changeNotice(key, signal)];
   let [reveal, isFolded, asked] = [false, true, 0];
   const secret = button("", () => {
     reveal = !reveal;
@@ -34,7 +47,7 @@ export function keyPage(query, signal) {
     outcome,
     button("Copy", () => single && update(outcome, copy(single))),
     button("Download", () =>
-      ask("bytes", { key, revision: chosen.shown, reveal }, signal)
+      ask("bytes", { key, revision: single?.revision ?? 0, reveal }, signal)
         .then((bytes) => download(key, bytes))
         .catch((error) => update(outcome, failure(error))),
     ),
@@ -45,11 +58,15 @@ export function keyPage(query, signal) {
     const own = ++asked;
     const revisions = chosen.other && chosen.other !== chosen.shown ? [chosen.other, chosen.shown] : [chosen.shown];
     const answers = await Promise.all(
-      revisions.map((revision) => ask("value", { key, revision, reveal }, signal)),
+      revisions.map((revision) => read("value", { key, revision, reveal }, signal)),
     ).catch(failure);
     if (own !== asked) return;
+    const last = answers instanceof Node ? undefined : answers.at(-1);
     const values =
-      answers instanceof Node ? [] : answers.flatMap((it) => it ?? []).sort((a, b) => a.revision - b.revision);
+      answers instanceof Node ? [] : answers.flatMap((it) => it.answer ?? []).sort((a, b) => a.revision - b.revision);
+    chosen.shown ||= last?.answer?.revision ?? 0;
+    update(origin, last && format.origin(last.origin));
+    news.set(last && (values.at(-1) ?? null));
     const view = presented(isFolded ? values.map(folded) : values);
     content.replaceChildren(answers instanceof Node ? answers : view.content);
     update(facts, view.facts);
@@ -63,8 +80,10 @@ export function keyPage(query, signal) {
   }
 
   /** @param {"shown" | "other"} role @param {string} label @param {Version} version */
-  const choice = (role, label, { read_at }) =>
-    element("button", { name: role, value: String(read_at), "aria-pressed": String(chosen[role] === read_at) }, label);
+  function choice(role, label, { revision, read_at }) {
+    const isChosen = [revision, read_at].includes(chosen[role]);
+    return element("button", { name: role, value: String(read_at), "aria-pressed": String(isChosen) }, label);
+  }
   /** @type {Column<Version>[]} */
   const columns = [
     ["Version", (it) => [format.count(it.version), detail(`revision ${format.count(it.revision)}`)], "nowrap"],
@@ -73,8 +92,7 @@ export function keyPage(query, signal) {
   ];
   const versions = paged(
     async (from) => {
-      const page = await ask("versions", { key, from: from || newest }, signal);
-      chosen.shown ||= page.rows[0]?.read_at ?? 0;
+      const page = await readPage("versions", { key, from: from || newest }, signal);
       update(end, page.is_compacted && detail("Older versions are compacted."));
       return page;
     },
@@ -89,12 +107,51 @@ export function keyPage(query, signal) {
       it.ariaPressed = String(it === target && chosen[role] > 0);
     show();
   });
-  versions.refresh().then(show);
+  show().then(versions.refresh);
   const cards = [
-    card("Value", [facts, fold, secret, exports], content),
+    card("Value", [facts, fold, secret, exports], content, element("footer", "", origin, button("Refresh", reload))),
     card("Versions", newest > 0 && `up to revision ${format.count(newest)}`, versions.root, end, historyCommand(key)),
   ];
-  return [breadcrumbs(key), element("div", "split wide-first", cards)];
+  return [breadcrumbs(key), news.root, element("div", "split wide-first", cards)];
+}
+
+/** Warns while the shown version is not the key's newest. @param {string} key @param {AbortSignal} signal */
+function changeNotice(key, signal) {
+  const text = element("span");
+  const newest = button("Show the newest", () => {
+    history.replaceState(null, "", address("key", { key }));
+    reload();
+  });
+  const root = element("p", { class: "notice warn heading", role: "status", hidden: "hidden" }, text, newest);
+  /** Null for a missing key. @type {Value | null | undefined} */
+  let shown;
+  let asked = 0;
+
+  async function check() {
+    const own = asked;
+    // Other parts of the page report a member that fails.
+    const page = shown !== undefined && (await ask("versions", { key, count: 1 }, signal).catch(() => null));
+    if (!page || own !== asked) return;
+    const [now] = page.rows;
+    const then = shown
+      ? `This is version ${format.count(shown.version)}, of revision ${format.count(shown.revision)}. `
+      : "";
+    update(
+      text,
+      then,
+      now
+        ? `The key has version ${format.count(now.version)} now, of revision ${format.count(now.revision)}.`
+        : "The key has been deleted.",
+    );
+    root.hidden = now?.revision === shown?.revision;
+  }
+  /** @param {Value | null | undefined} value */
+  function set(value) {
+    [shown, asked, root.hidden] = [value, asked + 1, true];
+    check();
+  }
+  repeat(signal, check);
+  return { root, set };
 }
 
 /** The command that shows all changes of a key. The console writes special bytes as bash does. @param {string} key */
@@ -146,18 +203,16 @@ function presented([value, newer]) {
     (/** @type {import("./text.js").Line[]} */ rows) => (rows.length ? code(rows, kind) : empty(nothing)),
     PAGE_LINES,
   );
-  pages.set(
-    newer
-      ? difference(decoded(value).lines, lines)
-      : lines.map((text, at) => ({ text, number: kind === "hex" ? 0 : at + 1 })),
-  );
-  const single = [
+  pages.set(newer ? difference(decoded(value).lines, lines) : numbered(lines, kind));
+  if (newer) return { facts: [`from version ${value.version} to ${newer.version}`, badge(kind)], content: pages.root };
+  const facts = [
+    `version ${format.count(value.version)}`,
+    `revision ${format.count(value.revision)}`,
+    `created at ${format.count(value.created)}`,
     format.bytes(value.bytes),
-    `created at revision ${format.count(value.created)}`,
-    value.lease && `lease ${value.lease}`,
   ];
-  const note = newer ? `from version ${value.version} to ${newer.version}` : single.filter(Boolean).join(" · ");
-  return { facts: [note, badge(kind)], content: pages.root };
+  const lease = value.lease ? [" · lease ", leaseLink(value.lease)] : [];
+  return { facts: [element("span", "", facts.join(" · "), lease), badge(kind)], content: pages.root };
 }
 
 /** The managed fields are often longer than the rest of an object, so kubectl hides them, too. @param {Value} value */

@@ -1,6 +1,6 @@
 // The page of a prefix: its folders and keys, their treemap, and a live watch. Also the page of a search.
 
-import { ask } from "../api.js";
+import { readPage } from "../api.js";
 import { address, button, element, reload, update } from "../dom.js";
 import * as format from "../format.js";
 import { breadcrumbs, card, detail, entryLink, paged, table } from "../widgets.js";
@@ -19,17 +19,12 @@ export function keysPage(query, signal) {
   const none = prefix
     ? "No key that you may read has this prefix."
     : "There is no key that you may read. “ctl put greeting hello” writes one.";
-  const entries = paged((from) => ask("folder", { prefix, from }, signal), table(columns, none), "entries");
+  const entries = paged((from) => readPage("folder", { prefix, from }, signal), table(columns, none), "entries");
   entries.refresh();
   const side = element("div", "stack", treemap(prefix, signal), liveWatch(prefix, signal));
   return [
-    element("div", "heading", breadcrumbs(prefix), field(prefix, false, signal)),
-    element(
-      "div",
-      "split",
-      card("Folders and keys", [`read at ${format.time(Date.now())}`, button("Refresh", reload)], entries.root),
-      side,
-    ),
+    element("div", "heading", breadcrumbs(prefix), field(prefix, signal)),
+    element("div", "split", card("Folders and keys", button("Refresh", reload), entries.root), side),
   ];
 }
 
@@ -43,23 +38,23 @@ export function searchPage(query, signal) {
   ];
   /** @param {Cursor} from */
   async function load(from) {
-    const page = await ask("search", { text, from }, signal);
+    const page = await readPage("search", { text, from }, signal);
     update(rest, !page.rows.length && page.next !== null && detail("Not all keys are searched yet. “Next” goes on."));
     return page;
   }
   const found = paged(load, table(columns, "No key that you may read was found."), "found");
   found.refresh();
   return [
-    element("div", "heading", breadcrumbs(""), field(text, true, signal)),
-    card("Found keys", `read at ${format.time(Date.now())}`, rest, found.root),
+    element("div", "heading", breadcrumbs(""), field(text, signal)),
+    card("Found keys", button("Refresh", reload), rest, found.root),
   ];
 }
 
 /**
- * The key `/` moves the focus to this field.
- * @param {string} value @param {boolean} isSearch Whether Enter searches. @param {AbortSignal} signal
+ * The key `/` moves the focus to this field. Enter searches, unless the text is a folder.
+ * @param {string} value @param {AbortSignal} signal
  */
-function field(value, isSearch, signal) {
+function field(value, signal) {
   const input = element("input", {
     class: "key",
     "aria-label": "Prefix, or part of a name",
@@ -68,14 +63,17 @@ function field(value, isSearch, signal) {
     spellcheck: "false",
     autocapitalize: "none",
   });
-  const [show, search] = [element("button", "", "Show prefix"), element("button", "", "Search")];
-  const form = element("form", { role: "search" }, input, isSearch ? [search, show] : [show, search]);
-  form.addEventListener("submit", (event) => {
-    event.preventDefault();
-    const hash =
-      event.submitter === search ? address("search", { text: input.value }) : address("keys", { prefix: input.value });
+  /** @param {boolean} isSearch */
+  function go(isSearch) {
+    const hash = isSearch ? address("search", { text: input.value }) : address("keys", { prefix: input.value });
     if (hash === location.hash) reload();
     else location.hash = hash;
+  }
+  const buttons = [button("Search", () => go(true)), button("Show prefix", () => go(false))];
+  const form = element("form", { role: "search" }, input, buttons);
+  form.addEventListener("submit", (event) => {
+    event.preventDefault();
+    go(/[^/]$/.test(input.value));
   });
   /** @param {KeyboardEvent} event */
   function focus(event) {

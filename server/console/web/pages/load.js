@@ -1,9 +1,22 @@
 // The page of the load, and the page of a lease's keys.
 
-import { ask, isRelayed, repeat } from "../api.js";
-import { address, element, update } from "../dom.js";
+import { ask, isRelayed, read, readPage, repeat } from "../api.js";
+import { element, update } from "../dom.js";
 import * as format from "../format.js";
-import { badge, bar, card, delivered, detail, keyLink, list, paged, prefixLink, table } from "../widgets.js";
+import {
+  badge,
+  bar,
+  card,
+  delivered,
+  detail,
+  keyLink,
+  leaseLink,
+  list,
+  paged,
+  prefixLink,
+  table,
+  warning,
+} from "../widgets.js";
 
 const PATIENCE_MS = 1500;
 
@@ -58,16 +71,8 @@ const FLOWS = [
 
 /** @type {Column<Lease>[]} */
 const LEASES = [
-  ["Lease", (it) => element("a", { class: "key", href: address("lease", { id: it.id }) }, it.id)],
-  [
-    "Time left",
-    (it) => [
-      it.left === undefined ? "unknown" : format.duration(it.left),
-      ` of ${format.duration(it.granted)}`,
-      bar((it.left ?? 0) / it.granted),
-    ],
-    "usage",
-  ],
+  ["Lease", (it) => leaseLink(it.id)],
+  ["Time left", timeLeft, "usage"],
   ["Keys", (it) => `${format.count(it.keys)}${it.has_more_keys ? "+" : ""}`, "number"],
   ["First key", (it) => it.first_key && element("span", "key", it.first_key)],
 ];
@@ -94,7 +99,7 @@ export function loadPage(_, signal) {
   const slow = list(table(SLOW, "No request was slow since the start."), 5, "slow");
   const watches = list(table(WATCHES, "All watchers keep up."), 5, "watches");
   const flows = list(table(FLOWS, "No write waits for its turn."), 5, "flows");
-  const leases = paged((from) => ask("leases", { from }, signal), table(LEASES, "There is no lease."), "leases");
+  const leases = paged((from) => readPage("leases", { from }, signal), table(LEASES, "There is no lease."), "leases");
   const [missing, period, delays] = [element("div", "stack"), element("span"), element("span")];
   const { root, attempt } = delivered(
     missing,
@@ -124,7 +129,8 @@ export function loadPage(_, signal) {
     const cluster = await ask("cluster", {}, signal);
     members = cluster.members;
     const answers = members.map(async (member) => {
-      if (asked.has(member.id)) return;
+      // Its last report is too old to be added to the others.
+      if (asked.has(member.id)) return void reports.delete(member.id);
       asked.add(member.id);
       reports.set(member.id, await fetchReport(member, member.id === cluster.own));
       asked.delete(member.id);
@@ -150,10 +156,7 @@ export function loadPage(_, signal) {
     const cost = sum(({ clients: [first] }) => (first ? first.cost / first.share : 0));
     const seconds = format.count(Math.max(0, ...loads.map((it) => it.seconds)));
     const notes = [...absent].map(([why, names]) => `The clients of ${names.join(", ")} are missing here. ${why}`);
-    update(
-      missing,
-      notes.map((note) => element("p", "notice warn", note)),
-    );
+    update(missing, notes.map(warning));
     update(period, `${loads.length} of ${format.counted(members.length, "member")}, last ${seconds} s`);
     const [delayed, refused] = [sum((it) => it.delayed_writes), sum((it) => it.refused_writes)].map(format.count);
     update(delays, `${delayed} delayed and ${refused} refused since the start`);
@@ -186,12 +189,33 @@ export function leasePage(query, signal) {
   /** @type {Column<string>[]} */
   const columns = [["Key", (key) => keyLink(key)]];
   const keys = paged(
-    (from) => ask("lease", { id, from }, signal),
+    (from) => readPage("lease", { id, from }, signal),
     table(columns, "This lease has no keys, or has ended."),
     "keys",
   );
-  keys.refresh();
-  return [element("h1", "", `Lease ${format.shortened(id)}`), card("Attached keys", null, keys.root)];
+  const [left, source] = [element("div", "padded"), element("span")];
+  const { root, attempt } = delivered(card("Time left", source, left));
+  async function refresh() {
+    const { answer, origin } = await read("ttl", { id }, signal).catch((error) => {
+      throw error.cause === 404
+        ? new Error("This member runs an older release. The page Load has the time left.")
+        : error;
+    });
+    update(left, answer ? timeLeft(answer) : "This lease has ended, or has never existed.");
+    update(source, format.origin(origin));
+  }
+  repeat(signal, () => attempt(refresh));
+  repeat(signal, keys.refresh);
+  return [element("h1", "", `Lease ${format.shortened(id)}`), root, card("Attached keys", null, keys.root)];
+}
+
+/** @param {{ left?: number, granted: number }} lease */
+function timeLeft({ left, granted }) {
+  return [
+    left === undefined ? "unknown" : format.duration(left),
+    ` of ${format.duration(granted)}`,
+    bar((left ?? 0) / granted),
+  ];
 }
 
 /**

@@ -1,6 +1,6 @@
 // Shows what fills a prefix. The area of a tile is the size of its keys with all their versions.
 
-import { ask } from "../api.js";
+import { read } from "../api.js";
 import { address, element, update } from "../dom.js";
 import * as format from "../format.js";
 import { card, empty, failure, loading } from "../widgets.js";
@@ -25,15 +25,15 @@ function described(entry) {
 /** @param {string} prefix @param {AbortSignal} signal */
 export function treemap(prefix, signal) {
   const [area, total] = [element("div", "treemap", loading()), element("span")];
-  /** @param {Entry} root */
-  function show(root) {
+  /** @param {{ answer: Entry, origin: Reading }} _ */
+  function show({ answer: root, origin }) {
+    update(total, stored(root) > 0 && `${described(root)} · `, format.origin(origin));
     if (!stored(root)) return update(area, empty("There is nothing to draw."));
-    update(total, described(root));
     const sizes = new ResizeObserver(() => update(area, tiles(root, area)));
     sizes.observe(area);
     signal.addEventListener("abort", () => sizes.disconnect());
   }
-  ask("treemap", { prefix }, signal).then(show, (error) => update(area, failure(error)));
+  read("treemap", { prefix }, signal).then(show, (error) => update(area, failure(error)));
   return card("What fills it", total, area);
 }
 

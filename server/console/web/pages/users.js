@@ -1,9 +1,9 @@
 // The page of users and roles.
 
-import { ask } from "../api.js";
+import { readPage } from "../api.js";
 import { element, update } from "../dom.js";
 import * as format from "../format.js";
-import { badge, card, detail, keyLink, paged, prefixLink, table } from "../widgets.js";
+import { badge, card, detail, keyLink, paged, prefixLink, table, warning } from "../widgets.js";
 
 /** @param {string} text */
 const name = (text) => element("span", "key", format.shortened(text));
@@ -33,12 +33,12 @@ export function usersPage(_, signal) {
   const off = "Authentication is off, so every client may do everything. “ctl auth enable” turns it on.";
   /** @param {Cursor} from */
   async function load(from) {
-    const page = await ask("users", { from }, signal);
-    update(state, !page.is_enabled && element("p", "notice warn", off));
+    const page = await readPage("users", { from }, signal);
+    update(state, !page.is_enabled && warning(off));
     return page;
   }
   const users = paged(load, table(USERS, "There is no user. “ctl user add” adds one."), "users");
-  const roles = paged((from) => ask("roles", { from }, signal), table(ROLES, "There is no role."), "roles");
+  const roles = paged((from) => readPage("roles", { from }, signal), table(ROLES, "There is no role."), "roles");
   users.refresh();
   roles.refresh();
   const cards = element("div", "split", card("Users", null, users.root), card("Roles", null, roles.root));

@@ -13,6 +13,7 @@
 //!     An empty state has no users, so only local viewers get the overview without a login then.
 //!  6. Every port for gRPC answers below [`RELAYED`], but not to a browser. The same permissions
 //!     apply there (law 2).
+//!  7. Each answer names its member in the header [`SOURCE`], because `ctl console` changes members.
 //!
 //! Worked example: bob may read `/app/`, and requests `folder` for `/`. The answer has the one row
 //! `/app/`. His request `cluster` is refused with the status 403.
@@ -34,6 +35,7 @@ use holdfast_settings::config::Config;
 use holdfast_telemetry::monitor::{Samples, key_text, leases};
 use http::{Request, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
@@ -68,6 +70,8 @@ mod watch;
 pub(super) const ROOT: &str = "/ui/";
 /// The path prefix of the API requests that `ctl console` relays.
 pub const RELAYED: &str = "/holdfast/console/";
+/// The header with the name of the member that has answered, percent-encoded.
+pub const SOURCE: &str = "x-holdfast-member";
 pub(super) const OFF: &str = "404 page not found\nThis member serves no console to browsers. \
     Run `holdfast ctl console`, or start the member with --enable-console.";
 
@@ -101,7 +105,7 @@ pub struct Console {
     policy: Option<Policy>,
     name: String,
     id: String,
-    freshness: Freshness,
+    freshness: Rc<Freshness>,
     services: Rc<RefCell<EdgeServices>>,
     ready: Readiness,
     /// Makes the gRPC calls for watches, and has the memory budget for large requests and answers.
@@ -147,7 +151,11 @@ impl Console {
             policy: Policy::of(config),
             name: config.name.clone(),
             id: format!("{:x}", member.config.boot.member.0),
-            freshness: Freshness::new(config.limits.election_timeout),
+            freshness: Freshness::new(
+                member.sessions.clone(),
+                samples.clone(),
+                config.limits.election_timeout,
+            ),
             services: member.sessions.clone(),
             ready: member.readiness(),
             gateway: client_ports::gateway(member),
@@ -176,7 +184,7 @@ impl Console {
             (None, None) => path::redirect(request.method(), ROOT),
             (None, Some(file)) => match file.strip_prefix(QUESTIONS) {
                 Some(_) if !policy::is_from_own_page(&request) => not_own_page(),
-                Some(name) => self.ask(name, request, line).await.unwrap_or_else(|it| failure(&it)),
+                Some(name) => self.signed_answer(name, request, line).await,
                 None => files::answer(file, request.method()),
             },
         };
@@ -194,7 +202,24 @@ impl Console {
             return failure(&Status::permission_denied("only `ctl console` may ask this"));
         }
         let name = request.uri().path()[RELAYED.len()..].to_owned();
-        self.ask(&name, request, line).await.unwrap_or_else(|status| failure(&status))
+        self.signed_answer(&name, request, line).await
+    }
+
+    async fn signed_answer(
+        &self,
+        name: &str,
+        request: Request<RequestBody>,
+        line: HangUp,
+    ) -> Reply {
+        match self.ask(name, request, line).await {
+            Ok(mut reply) => {
+                let member = key_text::text(self.name.as_bytes());
+                let member = utf8_percent_encode(&member, NON_ALPHANUMERIC).to_string();
+                reply.headers_mut().insert(SOURCE, member.try_into().expect("it is ASCII"));
+                reply
+            }
+            Err(status) => failure(&status),
+        }
     }
 
     async fn ask(
@@ -242,12 +267,11 @@ impl Console {
                 let (keys, from) = (viewer.readable(&prefix)?, question.key("from"));
                 self.apart(move || search::page(&keys, &question.key("text"), &from)).await
             }
-            "freshness" => {
-                Ok(reply(self.freshness.check(&self.services, &self.samples).await.to_string()))
+            "freshness" => Ok(reply(self.freshness.check().await.to_string())),
+            "versions" => {
+                let (from, count) = (question.number("from"), question.number("count"));
+                Ok(reply(values::versions(&viewer, key, from, count).await?.to_string()))
             }
-            "versions" => Ok(reply(
-                values::versions(&viewer, key, question.number("from")).await?.to_string(),
-            )),
             "value" => {
                 let found = values::read(&viewer, key, question.number("revision")).await?;
                 self.apart(move || values::shown(&found, question.text("reveal") == "true")).await
@@ -256,7 +280,7 @@ impl Console {
                 let found = values::read(&viewer, key, question.number("revision")).await?;
                 self.apart(move || values::bytes(&found, question.text("reveal") == "true")).await
             }
-            "watch" => watch::answer(&self.gateway, viewer, prefix, line).await,
+            "watch" => watch::answer(self, viewer, prefix, question.number("from"), line).await,
             _ => self.ask_as_root(name, &question, &viewer).await,
         }
     }
@@ -274,6 +298,15 @@ impl Console {
             ("archive", Some(archive)) => archive.get().await,
             ("archive", None) => Value::Null,
             ("leases", _) => leases_with_times(viewer, question.lease("from")).await,
+            ("ttl", _) => {
+                let asked = Query::LeaseTimeToLive { id: question.lease("id"), keys: false };
+                match viewer.query(asked).await? {
+                    AnswerBody::LeaseTimeToLive { ttl: ttl @ 0.., granted, .. } => {
+                        json!({ "left": ttl, "granted": granted })
+                    }
+                    _ => Value::Null,
+                }
+            }
             ("lease", _) => {
                 let (state, id, from) =
                     (viewer.state(), question.lease("id"), question.key("from"));

@@ -1,7 +1,7 @@
 //! Writes keys as text that is safe to show, and reads that text back.
 //!
-//! Laws: (1) different keys have different texts; (2) a text has no character that is invisible,
-//! changes the direction of writing, or controls a terminal; (3) a slash stays a slash.
+//! Laws: (1) different keys have different texts; (2) a text has no character that stands alone and is
+//! invisible, changes the direction of writing, or controls a terminal; (3) a slash stays a slash.
 //!
 //! Worked example: the bytes `a`, 0xff, `\` and a line feed are `a\xff\\\x0a`.
 
@@ -10,11 +10,14 @@ use std::fmt::Write;
 pub fn text(key: &[u8]) -> String {
     let mut text = String::with_capacity(key.len());
     for chunk in key.utf8_chunks() {
+        // The character before, unless it is escaped.
+        let mut before = None;
         for letter in chunk.valid().chars() {
-            match letter {
-                '\\' => text.push_str("\\\\"),
-                _ if is_visible(letter) => text.push(letter),
-                _ => escape(letter.encode_utf8(&mut [0; 4]).as_bytes(), &mut text),
+            before = is_visible(letter, before).then_some(letter);
+            match before {
+                Some('\\') => text.push_str("\\\\"),
+                Some(_) => text.push(letter),
+                None => escape(letter.encode_utf8(&mut [0; 4]).as_bytes(), &mut text),
             }
         }
         escape(chunk.invalid(), &mut text);
@@ -46,11 +49,21 @@ pub fn bytes(text: &str) -> Vec<u8> {
     }
 }
 
-/// Whether a character is printable, judged by whether the standard library escapes it.
-fn is_visible(letter: char) -> bool {
-    // `escape_debug` also escapes combining marks. Those of South Asian scripts are allowed here,
-    // because ordinary words have them.
-    matches!(letter, ' '..='~' | '\u{900}'..='\u{eff}') || letter.escape_debug().len() == 1
+/// Whether a character is printable, or shapes the one before it.
+fn is_visible(letter: char, before: Option<char>) -> bool {
+    match (letter, before) {
+        (' '..='~', _) => true,
+        // Joiners and variation selectors shape emoji and some scripts. Beside ASCII they would hide.
+        ('\u{200c}' | '\u{200d}' | '\u{fe00}'..='\u{fe0f}' | '\u{e0100}'..='\u{e01ef}', _)
+        | ('\u{34f}' | '\u{17b4}' | '\u{17b5}' | '\u{180b}'..='\u{180f}', _) => {
+            before.is_some_and(|before| !before.is_ascii())
+        }
+        // The standard library escapes a combining mark only at the start of a text.
+        (_, Some(before)) if before != '/' => {
+            letter.escape_debug().len() == 1 || format!("a{letter}").escape_debug().count() == 2
+        }
+        _ => letter.escape_debug().len() == 1,
+    }
 }
 
 fn escape(bytes: &[u8], text: &mut String) {
@@ -88,6 +101,12 @@ mod tests {
         }
         assert_eq!(text(b"a\xff\\\n'\xc3\xa9"), r"a\xff\\\x0a'é");
         assert_eq!(text("हिन्दी a ".as_bytes()), r"हिन्दी a\x20");
+        for printable in
+            ["cafe\u{301}", "❤️", "👩\u{200d}💻", "שָׁלוֹם", "می\u{200c}خواهم", "日本語", "น้ำ"]
+        {
+            assert_eq!(text(printable.as_bytes()), printable);
+        }
+        assert_eq!(text("a\u{200d}\u{301}/\u{301}".as_bytes()), r"a\xe2\x80\x8d\xcc\x81/\xcc\x81");
         assert_eq!(bytes(r"C:\xyz\"), br"C:\xyz\");
     }
 }

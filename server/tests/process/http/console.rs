@@ -109,7 +109,7 @@ async fn a_user_sees_only_what_the_user_may_read() {
     assert_eq!(ask(&server, "", "login", "name=bob\npassword=x").status, 400);
     let login = ask(&server, "", "login", "name=bob\npassword=b").json();
     let bob = login["token"].as_str().expect("the password is right");
-    for name in "cluster history archive load leases lease value versions watch".split(' ') {
+    for name in "cluster history archive load leases lease ttl value versions watch".split(' ') {
         let statuses = ["", "stolen.1", bob]
             .map(|token| ask(&server, token, name, "key=/w\nprefix=/w").status);
         assert_eq!(statuses, [401, 401, 403], "{name}");
@@ -124,9 +124,10 @@ async fn a_user_sees_only_what_the_user_may_read() {
     let mut watch = ask(&server, bob, "watch", "prefix=/app/");
     assert_eq!(watch.line().expect("it is created")["events"], json!([]));
     ctl_lines(&server, &["--user=root:r put /app/b/2 hidden", "--user=root:r put /app/a/2 two"]);
-    assert_eq!(watch.line().expect("it goes on")["events"][0]["key"], "/app/a/2");
+    let mut lines = std::iter::from_fn(|| watch.line()).filter(|line| line["events"] != json!([]));
+    assert_eq!(lines.next().expect("it goes on")["events"][0]["key"], "/app/a/2");
     ctl_lines(&server, &["--user=root:r user revoke-role bob app", "--user=root:r put /app/a/3 x"]);
-    let last = watch.line().expect("it says why it ends");
+    let last = lines.next().expect("it says why it ends");
     assert_eq!(last["error"]["message"], "your permissions have changed");
     assert_eq!(watch.line(), None);
 
@@ -152,11 +153,12 @@ async fn the_version_list_ends_at_a_compaction_and_too_many_events_end_a_watch()
     assert_eq!(ask(&server, "", "value", &oldest).json()["content"], "3");
 
     put_all(&mut kv, (0..300).map(|at| put(&format!("many/{at}"), ""))).await;
-    let mut watch = ask(&server, "", "watch", "");
-    ctl(&server, &["del", "many/", "--prefix"]);
-    let last = std::iter::from_fn(|| watch.line()).last().expect("it has lines");
-    assert_eq!(last["events"].as_array().map(Vec::len), Some(200));
-    assert_eq!(last["is_overrun"], true);
+    let mut watch = ask(&server, "", "watch", "from=30");
+    let lines = Vec::from_iter(std::iter::from_fn(|| watch.line()));
+    let events = lines.iter().filter_map(|line| line["events"].as_array()).flatten();
+    assert!(events.map(|event| event["revision"].as_i64()).eq((30..230).map(Some)));
+    let last = lines.last().expect("it has lines");
+    assert_eq!([&last["is_overrun"], &last["revision"]], [&json!(true), &json!(329)]);
 }
 
 #[tokio::test]

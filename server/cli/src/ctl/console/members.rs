@@ -1,8 +1,8 @@
 //! Sends the requests of the web console to a member, over HTTP/1 at its endpoint.
 //!
 //! Laws:
-//!  1. Requests go to one member until it fails, because each member has its own charts. Then the
-//!     next endpoint is asked. No request changes data, so a retry does no harm.
+//!  1. Requests go to one member until it fails or may be stale, because each member has its own
+//!     charts. Then another endpoint is asked. No request changes data, so a retry does no harm.
 //!  2. The caller is the user who has logged in on the web page, or else the command's user. The
 //!     command's password and token never reach the browser.
 //!  3. A request for the load of a certain member goes to that member. Its address comes from the
@@ -14,14 +14,16 @@
 use std::cell::{Cell, RefCell};
 use std::error::Error;
 use std::io::{self, ErrorKind};
+use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::select_ok;
 use holdfast_client::exit::Exit;
 use holdfast_client::options::Caller;
 use holdfast_client::secure::Route;
 use holdfast_http::client as http1;
 use holdfast_http_api::http::console::local::Question;
-use holdfast_http_api::http::console::{MARK, RELAYED};
+use holdfast_http_api::http::console::{MARK, RELAYED, SOURCE};
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
 use serde_json::Value;
@@ -33,6 +35,8 @@ use crate::ctl::client::Client;
 
 const REFUSAL_BYTES_MAX: usize = 4 << 10;
 const CLUSTER_BYTES_MAX: usize = 4 << 20;
+/// The time in which a member must confirm that it is current. Its own limit for that is 2 s.
+const CONFIRMATION_MAX: Duration = Duration::from_secs(3);
 const NO_CONSOLE: &str = "it has no console for this command: it is a peer port, etcd, a gRPC \
                           proxy, or an older release of Holdfast";
 
@@ -53,6 +57,7 @@ impl Members {
         let routes = routes.collect::<Result<_, _>>()?;
         let members = Members { client, routes, at: Cell::new(0), login: RefCell::default() };
         members.log_in().await?;
+        members.find_current(None).await;
         let question = Question { name: "session".into(), login: None, body: Bytes::new() };
         let failed = |why: &str| Exit::new(Exit::BAD_CONNECTION, why);
         let answer = members.ask(&question).await.map_err(|status| failed(status.message()))?;
@@ -73,7 +78,33 @@ impl Members {
             Some(id) if question.name == "load" => {
                 self.ask_member(&String::from_utf8_lossy(id), question).await
             }
-            _ => self.ask_logged_in(question).await,
+            _ if question.name == "freshness" => {
+                self.find_current(question.login.clone()).await;
+                self.ask_any(question).await
+            }
+            _ => self.ask_any(question).await,
+        }
+    }
+
+    /// Moves to a member that is current, unless the present one is, or none is (law 1). Each open web
+    /// page causes this every two seconds.
+    async fn find_current(&self, login: Option<HeaderValue>) {
+        let question = &Question { name: "freshness".into(), login, body: Bytes::new() };
+        let confirm = |at: usize| {
+            let is_current = async move {
+                let answer = self.ask_logged_in(&self.routes[at], question).await.ok()?;
+                let body = http1::collect(answer.into_body(), REFUSAL_BYTES_MAX).await;
+                (body.unwrap_or_default() == "null").then_some(at)
+            };
+            Box::pin(async { timeout(CONFIRMATION_MAX, is_current).await.ok().flatten().ok_or(()) })
+        };
+        let present = self.at.get();
+        let others = (0..self.routes.len()).filter(|at| *at != present);
+        if self.routes.len() > 1
+            && confirm(present).await.is_err()
+            && let Ok((other, _)) = select_ok(others.map(confirm)).await
+        {
+            self.at.set(other);
         }
     }
 
@@ -85,7 +116,7 @@ impl Members {
     ) -> Result<Response<Incoming>, Status> {
         let (settings, login) = (&self.client.settings, question.login.clone());
         let listing = Question { name: "cluster".into(), login, body: Bytes::new() };
-        let listed = self.ask_logged_in(&listing).await?;
+        let listed = self.ask_any(&listing).await?;
         if listed.status() != StatusCode::OK {
             return Ok(listed);
         }
@@ -103,10 +134,10 @@ impl Members {
         let mut why = "it has no usable client URL".to_owned();
         for url in settings.as_secure(urls.unwrap_or_default()) {
             let Ok(route) = settings.secure.page(&url) else { continue };
-            why = match self.ask_in_time(&route, question).await {
+            why = match self.ask_logged_in(&route, question).await {
                 // If the browser got this status, it would log the user out of the whole console.
                 Ok(answer) if answer.status() == StatusCode::UNAUTHORIZED => {
-                    "it does not know this login".into()
+                    "it does not know your login: log out, and log in again".into()
                 }
                 Ok(answer) => return Ok(answer),
                 Err(why) => why,
@@ -115,15 +146,24 @@ impl Members {
         Err(Status::unavailable(holdfast_tls::secrets::hidden(&why)))
     }
 
-    async fn ask_logged_in(&self, question: &Question) -> Result<Response<Incoming>, Status> {
-        let answer = self.ask_any(question).await?;
+    /// Logs in again if the member does not know the command's token. A restart makes it forget that.
+    async fn ask_logged_in(
+        &self,
+        route: &Route,
+        question: &Question,
+    ) -> Result<Response<Incoming>, String> {
+        let used = self.login.borrow().clone();
+        let answer = self.ask_in_time(route, question).await?;
         let is_renewable =
             question.login.is_none() && matches!(self.client.settings.caller, Caller::User(..));
         if answer.status() != StatusCode::UNAUTHORIZED || !is_renewable {
             return Ok(answer);
         }
-        self.log_in().await.map_err(|exit| Status::unauthenticated(exit.sentence()))?;
-        self.ask_any(question).await
+        // Another request may have logged in meanwhile.
+        if *self.login.borrow() == used && self.log_in().await.is_err() {
+            return Ok(answer);
+        }
+        self.ask_in_time(route, question).await
     }
 
     async fn log_in(&self) -> Result<(), Exit> {
@@ -143,9 +183,10 @@ impl Members {
     async fn ask_any(&self, question: &Question) -> Result<Response<Incoming>, Status> {
         let (first, count, mut failures) = (self.at.get(), self.routes.len(), Vec::new());
         for at in (first..count).chain(0..first) {
-            match self.ask_in_time(&self.routes[at], question).await {
+            match self.ask_logged_in(&self.routes[at], question).await {
                 Ok(answer) => {
-                    self.at.set(at);
+                    // A late answer must not undo a move.
+                    self.at.update(|present| if present == first { at } else { present });
                     return Ok(answer);
                 }
                 Err(why) => failures.push(why),
@@ -169,7 +210,11 @@ impl Members {
         route: &Route,
         question: &Question,
     ) -> Result<Response<Incoming>, String> {
-        let answer = self.send(route, question).await.map_err(|error| route.unreached(&error))?;
+        let mut answer =
+            self.send(route, question).await.map_err(|error| route.unreached(&error))?;
+        if let Ok(address) = HeaderValue::from_str(&route.authority().replace('%', "%25")) {
+            answer.headers_mut().entry(SOURCE).or_insert(address);
+        }
         let kind = answer.headers().get(header::CONTENT_TYPE);
         let why = match (answer.status(), kind.is_some_and(|kind| kind == "application/json")) {
             (StatusCode::NOT_FOUND, false) => NO_CONSOLE.to_owned(),

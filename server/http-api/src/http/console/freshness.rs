@@ -6,6 +6,7 @@
 //! says that changes since 10:00 may be missing.
 
 use std::cell::{Cell, RefCell};
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,22 +23,25 @@ use tokio::time::timeout;
 const PATIENCE: Duration = Duration::from_secs(2);
 
 pub(super) struct Freshness {
+    services: Rc<RefCell<EdgeServices>>,
+    samples: Rc<RefCell<Samples>>,
     election_timeout: Duration,
     /// When the last successful read began, in milliseconds since 1970.
     confirmed: Cell<Option<u64>>,
 }
 
 impl Freshness {
-    pub(super) fn new(election_timeout: Duration) -> Freshness {
-        Freshness { election_timeout, confirmed: Cell::new(None) }
+    pub(super) fn new(
+        services: Rc<RefCell<EdgeServices>>,
+        samples: Rc<RefCell<Samples>>,
+        election_timeout: Duration,
+    ) -> Rc<Freshness> {
+        Rc::new(Freshness { services, samples, election_timeout, confirmed: Cell::new(None) })
     }
 
     /// Null if the member has all changes from before this call. Otherwise says why it may be stale.
-    pub(super) async fn check(
-        &self,
-        services: &RefCell<EdgeServices>,
-        samples: &RefCell<Samples>,
-    ) -> Value {
+    pub(super) async fn check(&self) -> Value {
+        let Freshness { services, samples, .. } = self;
         let (status, began) = (|| services.borrow().view().status(), wall_clock().0);
         if status().leader.is_some() && status().refusal().is_none() {
             let keys = KeyRange::single(Bytes::from_static(b"a"));

@@ -20,7 +20,9 @@ use sha2::{Digest, Sha256};
 use tokio::time::timeout;
 use tonic::Status;
 
-use super::{JSON, PATIENCE, QUESTION_BYTES_MAX, QUESTIONS, failure, files, not_own_page, policy};
+use super::{
+    JSON, PATIENCE, QUESTION_BYTES_MAX, QUESTIONS, SOURCE, failure, files, not_own_page, policy,
+};
 use crate::http::{Body, Reply, Transport, access, error, path};
 
 const HOSTS: [&str; 3] = ["127.0.0.1", "localhost", "::1"];
@@ -46,10 +48,13 @@ pub async fn answer(
         Ok(question) => match ask(question).await {
             Err(status) => failure(&status).map(Either::Left),
             Ok(answer) => {
-                // No header of the member reaches the browser.
+                // No other header of the member reaches the browser.
                 let (head, body) = answer.into_parts();
                 let mut response = Response::new(Either::Right(body));
                 *response.status_mut() = head.status;
+                if let Some(member) = head.headers.get(SOURCE) {
+                    response.headers_mut().insert(SOURCE, member.clone());
+                }
                 response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));
                 response
             }

@@ -23,12 +23,25 @@ use super::viewer::Viewer;
 
 const PAGE_VERSIONS: usize = 10;
 
-/// The key at a revision. 0 is the newest.
+const COMPACTED: &str = "this version was replaced or deleted, and a compaction has removed it";
+
+/// The key at a revision. 0 is the newest. A compaction keeps the version that was the newest then,
+/// although its revision cannot be read any more.
 pub(super) async fn read(
     viewer: &Viewer,
     key: Bytes,
     revision: i64,
 ) -> Result<RangeAnswer, Status> {
+    let compacted = viewer.state().mark().compacted.0;
+    if revision == 0 || revision >= compacted {
+        return read_at(viewer, key, revision).await;
+    }
+    let answer = read_at(viewer, key, compacted).await?;
+    let is_same = pair(&answer).is_some_and(|kv| kv.mod_revision.0 <= revision);
+    if is_same { Ok(answer) } else { Err(Status::out_of_range(COMPACTED)) }
+}
+
+async fn read_at(viewer: &Viewer, key: Bytes, revision: i64) -> Result<RangeAnswer, Status> {
     if key.is_empty() {
         return Err(Status::invalid_argument("the key is empty"));
     }
@@ -43,12 +56,19 @@ fn pair(answer: &RangeAnswer) -> Option<KeyValue<'_>> {
     KeyValue::decode(answer.kvs.iter().next()?)
 }
 
-/// The versions from a revision back to the creation of the key, or to the last compaction.
-pub(super) async fn versions(viewer: &Viewer, key: Bytes, from: i64) -> Result<Value, Status> {
+/// The versions from a revision back to the creation of the key, or to the last compaction. A
+/// `count` of 0 means a whole page.
+pub(super) async fn versions(
+    viewer: &Viewer,
+    key: Bytes,
+    from: i64,
+    count: i64,
+) -> Result<Value, Status> {
     let (mut rows, mut next) = (Vec::new(), Some(from));
-    while let Some(revision) = next.take_if(|_| rows.len() < PAGE_VERSIONS) {
+    let count = if count == 0 { PAGE_VERSIONS } else { PAGE_VERSIONS.min(count as usize) };
+    while let Some(revision) = next.take_if(|_| rows.len() < count) {
         let answer = match read(viewer, key.clone(), revision).await {
-            Err(status) if status.message() == Rejection::Compacted.text() => {
+            Err(status) if [COMPACTED, Rejection::Compacted.text()].contains(&status.message()) => {
                 return Ok(json!({ "rows": rows, "next": null, "is_compacted": true }));
             }
             answer => answer?,

@@ -58,10 +58,12 @@ impl Viewer {
             ));
         }
         let login = AuthQuery::Authenticate { name: name.into(), password: password.into() };
-        match self.query(Query::Auth(login)).await? {
-            AnswerBody::Auth(AuthReply::Authenticated { token, .. }) => {
+        match self.query(Query::Auth(login)).await {
+            Ok(AnswerBody::Auth(AuthReply::Authenticated { token, .. })) => {
                 Ok(json!({ "token": String::from_utf8_lossy(&token.0) }))
             }
+            // A stranger must not learn which users have no password.
+            Err(status) if status.message() != Rejection::NoPasswordUser.text() => Err(status),
             _ => Err(refusal(Rejection::AuthFailed)),
         }
     }

@@ -3,21 +3,29 @@
 //!
 //! Laws:
 //!  1. A line has the keys and sizes of its events, and no values.
-//!  2. The watch ends when more changes arrive than a person can follow. The web page says so, and
-//!     watches again after a pause. So a busy prefix costs the member little.
-//!  3. The watch ends before its next event if the viewer's permissions or login have ended.
+//!  2. Each line has a revision up to which all changes were sent, or were declared as left out. The
+//!     web page resumes after it. Changes of several spans may come out of order beyond it.
+//!  3. A revision with more changes than a person can follow becomes a summary. If the prefix stays that
+//!     busy, the watch ends, and the web page watches again after a pause. So it costs the member little.
+//!  4. A quiet watch sends a line each second, and ends if its member may be stale. So silence means
+//!     a fault.
+//!  5. The watch ends before its next event if the viewer's permissions or login have ended.
 //!
-//! Worked example: a prefix gets 50,000 puts a second. The web page gets the first 200 events, and
-//! then the line `{"events":[…],"is_overrun":true}`.
+//! Worked example: revision 9 deletes 250 keys, and revision 10 puts one. The web page gets the summary
+//! `{"revision":9,"puts":0,"deletes":250}`, and the put as an event.
 
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use holdfast_core::store::View;
 use holdfast_member::auth::Credential;
 use holdfast_net::gateway::Route;
 use holdfast_net::proto::etcdserverpb::watch_request::RequestUnion;
-use holdfast_net::proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
-use holdfast_net::proto::mvccpb::Event;
+use holdfast_net::proto::etcdserverpb::{
+    WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
+};
+use holdfast_net::proto::mvccpb::{Event, KeyValue};
 use holdfast_telemetry::monitor::key_text::text;
 use http::{HeaderMap, HeaderValue, header};
 use prost::Message;
@@ -25,38 +33,49 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc::{Sender, channel};
 use tonic::Status;
 
+use super::Console;
 use super::folders::Span;
+use super::freshness::Freshness;
 use super::viewer::Viewer;
-use crate::http::json_gateway::{Answers, Gateway, MemoryBudget, Open, StreamingCall};
+use crate::http::json_gateway::{Answers, MemoryBudget, Open, StreamingCall};
 use crate::http::{Body, HangUp, Reply};
 
-/// The most events and bytes in one second (law 2).
-const EVENTS_MAX: usize = 200;
+/// The most events and summaries, and the most bytes of events, in one second (law 3).
+const ROWS_MAX: usize = 200;
 const BYTES_MAX: usize = 1 << 20;
 /// Longer keys are truncated, because they are converted to text on the driver's thread.
 const KEY_BYTES_MAX: usize = 1 << 10;
-/// A quiet watch uses its token this often, so that the token does not expire.
-const RENEWAL: Duration = Duration::from_secs(20);
+/// The interval of the checks (law 4). They use the token, so it does not expire.
+const PULSE: Duration = Duration::from_secs(1);
 
 struct Watch {
     viewer: Viewer,
     prefix: Bytes,
     spans: Vec<Span>,
+    /// The first revision.
+    start: i64,
+    freshness: Rc<Freshness>,
     room: MemoryBudget,
     lines: Sender<Result<Bytes, Status>>,
 }
 
-/// Watches the keys with a prefix that the viewer may read.
+/// Watches the keys with a prefix that the viewer may read. Begins at the revision `from` if it can.
+/// 0 means now.
 pub(super) async fn answer(
-    gateway: &Gateway,
+    Console { gateway, freshness, .. }: &Console,
     viewer: Viewer,
     prefix: Bytes,
+    from: i64,
     line: HangUp,
 ) -> Result<Reply, Status> {
     let spans = viewer.readable(&prefix)?.spans;
     if spans.is_empty() {
         return Err(Status::permission_denied("you may read no key with this prefix"));
     }
+    check_freshness(freshness).await?;
+    let mark = viewer.state().mark();
+    let next = mark.revision.0 + 1;
+    let start = if from == 0 { next } else { from.max(mark.compacted.0).min(next) };
     let mut metadata = HeaderMap::new();
     if let Credential::Token(token) = &viewer.by {
         metadata
@@ -65,7 +84,8 @@ pub(super) async fn answer(
     let call = gateway.inside.call(Route::find("/v3/watch").expect("the route exists"), metadata);
     let call = call.by(viewer.visitor.remote, viewer.visitor.certified_user.clone()).open().await?;
     let (lines, taken) = channel(1);
-    let watch = Watch { viewer, prefix, spans, room: gateway.room.clone(), lines };
+    let (freshness, room) = (freshness.clone(), gateway.room.clone());
+    let watch = Watch { viewer, prefix, spans, start, freshness, room, lines };
     let run = async move {
         if let Err(status) = watch.run(call, line).await {
             // Sending fails if the browser has gone.
@@ -80,19 +100,32 @@ pub(super) async fn answer(
 impl Watch {
     async fn run(&self, call: Open, line: HangUp) -> Result<(), Status> {
         let Open { mut requests, answers } = call;
+        let mut send = async |request| {
+            let request = WatchRequest { request_union: Some(request) };
+            // If the call is over, its answer has the reason.
+            drop(requests.send(request.encode_to_vec().into()).await);
+        };
         let ask = async {
             for Span { start, end } in self.spans.clone() {
                 let (key, range_end) = (start.into(), end.unwrap_or(vec![0]).into());
-                let create =
+                let whole =
                     WatchCreateRequest { key, range_end, fragment: true, ..Default::default() };
-                let request =
-                    WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-                // If the call is over, its answer has the reason.
-                drop(requests.send(request.encode_to_vec().into()).await);
+                let create = WatchCreateRequest { start_revision: self.start, ..whole };
+                send(RequestUnion::CreateRequest(create)).await;
             }
             loop {
-                tokio::time::sleep(RENEWAL).await;
+                tokio::time::sleep(PULSE).await;
                 self.check_permissions()?;
+                check_freshness(&self.freshness).await?;
+                // A watch that starts in the future gets no progress.
+                if self.viewer.state().mark().revision.0 < self.start {
+                    let line =
+                        json!({ "events": [], "revision": self.start - 1, "is_overrun": false });
+                    // Sending fails if the browser has gone, which ends the watch.
+                    drop(self.lines.send(Ok(format!("{line}\n").into())).await);
+                } else {
+                    send(RequestUnion::ProgressRequest(WatchProgressRequest {})).await;
+                }
             }
         };
         tokio::select! {
@@ -104,12 +137,13 @@ impl Watch {
     }
 
     async fn listen(&self, mut answers: Answers) -> Result<(), Status> {
-        let (mut second, mut events, mut bytes) = (Instant::now(), 0, 0);
+        let (mut second, mut rows, mut bytes) = (Instant::now(), 0, 0);
+        let mut complete = self.start - 1;
         while let Some(answer) = answers.next(&self.room).await? {
             if second.elapsed() > Duration::from_secs(1) {
-                (second, events, bytes) = (Instant::now(), 0, 0);
+                (second, rows, bytes) = (Instant::now(), 0, 0);
             }
-            let is_overrun = bytes > BYTES_MAX;
+            let had_too_many_bytes = bytes > BYTES_MAX;
             bytes += answer.message.len();
             let response = WatchResponse::decode(answer.message)
                 .map_err(|error| Status::internal(error.to_string()))?;
@@ -122,11 +156,17 @@ impl Watch {
                     response.cancel_reason
                 )));
             }
-            let shown: Value =
-                response.events.iter().take(EVENTS_MAX - events).filter_map(event).collect();
-            events += response.events.len();
-            let is_overrun = is_overrun || events > EVENTS_MAX;
-            let line = format!("{}\n", json!({ "events": shown, "is_overrun": is_overrun }));
+            let (events, summaries, is_cut) = shown(&response.events, &mut rows);
+            let is_overrun = is_cut || had_too_many_bytes && !response.events.is_empty();
+            if is_overrun {
+                complete = self.viewer.state().mark().revision.0;
+            } else if response.events.is_empty() && !response.created {
+                complete = complete.max(response.header.map_or(0, |header| header.revision));
+            }
+            let line = json!({
+                "events": events, "summaries": summaries, "revision": complete, "is_overrun": is_overrun,
+            });
+            let line = format!("{line}\n");
             if self.lines.send(Ok(line.into())).await.is_err() || is_overrun {
                 break;
             }
@@ -142,12 +182,40 @@ impl Watch {
     }
 }
 
-fn event(event: &Event) -> Option<Value> {
-    let kv = event.kv.as_ref()?;
-    Some(json!({
+async fn check_freshness(freshness: &Freshness) -> Result<(), Status> {
+    let doubt = freshness.check().await;
+    doubt["reason"]
+        .as_str()
+        .map_or(Ok(()), |why| Err(Status::unavailable(format!("the member {why}"))))
+}
+
+/// The events and summaries that fit beside the `rows` of this second, and whether changes are left out.
+fn shown(all: &[Event], rows: &mut usize) -> (Vec<Value>, Vec<Value>, bool) {
+    let all = Vec::from_iter(all.iter().filter_map(|event| event.kv.as_ref()));
+    let (mut events, mut summaries) = (Vec::new(), Vec::new());
+    for changes in all.chunk_by(|one, next| one.mod_revision == next.mod_revision) {
+        if *rows == ROWS_MAX {
+            return (events, summaries, true);
+        } else if *rows + changes.len() <= ROWS_MAX {
+            *rows += changes.len();
+            events.extend(changes.iter().copied().map(event));
+        } else {
+            *rows += 1;
+            let (revision, puts) =
+                (changes[0].mod_revision, changes.iter().filter(|kv| kv.version > 0).count());
+            summaries.push(
+                json!({ "revision": revision, "puts": puts, "deletes": changes.len() - puts }),
+            );
+        }
+    }
+    (events, summaries, false)
+}
+
+fn event(kv: &KeyValue) -> Value {
+    json!({
         "key": text(&kv.key[..kv.key.len().min(KEY_BYTES_MAX)]),
         "is_cut": kv.key.len() > KEY_BYTES_MAX,
         "revision": kv.mod_revision, "version": kv.version,
         "bytes": kv.value.len(),
-    }))
+    })
 }
