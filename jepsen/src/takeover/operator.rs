@@ -126,7 +126,11 @@ impl Operator {
             }
             let step = text(&status[way]["step"]);
             if step == last {
-                return patiently(|| self.terminal.ctl("takeover status")).map(drop);
+                let wait = format!(
+                    "takeover status --wait 10m{}",
+                    if way == "back" { " --back" } else { "" }
+                );
+                return patiently(|| self.terminal.ctl(&wait)).map(drop);
             }
             let dry_run = format!("holdfast ctl takeover {way} --dry-run");
             if self.terminal.unused.contains(&dry_run) {

@@ -188,6 +188,12 @@ impl Client {
         Client { line: Arc::default(), ..self.clone() }
     }
 
+    /// Like [`Client::with_own_connection`], but keeps the token. A login takes a hash of the password.
+    pub async fn with_same_login(&self) -> Client {
+        let line = Line { token: self.line.lock().await.token.clone(), ..Line::default() };
+        Client { line: Arc::new(Mutex::new(line)), ..self.clone() }
+    }
+
     /// A client of the same members, with other credentials and a connection of its own.
     pub fn with_caller(&self, caller: Caller) -> Client {
         let options = Arc::new(Options { caller, ..Options::clone(&self.options) });

@@ -25,6 +25,8 @@ impl Exit {
     pub const SOME_UNDONE: i32 = 7;
     /// An undo leaves out all of its keys, or finds none.
     pub const NONE_UNDONE: i32 = 8;
+    /// No step of a take-over has become possible in time.
+    pub const NOT_READY: i32 = 9;
     /// The operands do not fit the command.
     pub const BAD_ARGS: i32 = 128;
     /// A signal ended the command that was run under a lock.

@@ -41,6 +41,7 @@ fn commands_name_why_connecting_failed_and_keep_their_error_and_exit_code() {
             ("defrag", 1),
             ("snapshot save unused.db", 5),
             ("takeover status", 1),
+            ("takeover status --wait=1s", 9),
         ] {
             scope.spawn(move || {
                 let ended = run(address, words);

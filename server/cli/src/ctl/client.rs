@@ -56,6 +56,14 @@ impl Client {
         Client { cluster: self.cluster.until(settings.deadline), settings: Arc::new(settings) }
     }
 
+    /// A client with the same login, a new connection, and a time limit that starts now.
+    pub(crate) async fn connect_again(&self) -> Result<Client, Exit> {
+        let (settings, cluster) = (self.settings.clone(), self.cluster.with_same_login().await);
+        let client = Client { settings, cluster }.restarted();
+        client.connect().await?;
+        Ok(client)
+    }
+
     /// A client with a token in place of the password. A learner refuses logins, but accepts a
     /// voter's token.
     pub(crate) async fn with_token(&self) -> Result<Client, Exit> {

@@ -10,7 +10,7 @@ use holdfast_jepsen::harness::etcd::trial::Trial;
 use holdfast_storage::test_aids::skipped;
 use serde_json::json;
 
-use crate::rig::{binary, has_all, run, scratch};
+use crate::rig::{binary, has_all, run, scratch, succeeds};
 
 const ETCD: usize = 0;
 const GUEST: usize = 1;
@@ -66,7 +66,10 @@ impl Pair {
     }
 
     fn promote(&self) {
-        self.prints(ETCD, "takeover status", "Next step: promote");
+        has_all(
+            &succeeds(self.command(ETCD, "takeover status --wait=2m")()),
+            &["Next step: promote"],
+        );
         self.must(ETCD, "takeover next");
     }
 }
@@ -95,6 +98,14 @@ fn a_replaced_holdfast_learner_stays_a_learner_and_does_not_prevent_an_import() 
             pair.command(ETCD, &format!("member replace {}", pair.0.name(GUEST))),
         );
         pair.prints(ETCD, "member list", "unstarted");
+        for wait in ["takeover status --wait=1s", "takeover status --wait=1s --back"] {
+            let said = pair.command(ETCD, wait)().1;
+            assert_eq!(
+                said.contains("no step has become possible"),
+                !wait.ends_with("back"),
+                "{said}"
+            );
+        }
         pair.launch(GUEST, &[]);
         has_all(&replace.join().expect("it ends").1, &["stays one during a take-over"]);
         pair.prints(ETCD, "takeover status", "Next step: promote");

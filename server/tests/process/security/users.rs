@@ -1,9 +1,12 @@
 //! Tests of users, roles, tokens and permissions through gRPC, with real processes.
 
+use std::process::Stdio;
+
 use holdfast_etcd_peer::report::{Addition, Question};
 use holdfast_net::proto::stub::Raw;
 use pb::{AuthClient, KvClient, LeaseClient, MaintenanceClient, WatchClient};
 use prost::Message;
+use rustix::process::{Pid, Signal, kill_process};
 use tonic::codegen::tokio_stream::{self, Stream, StreamExt};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
@@ -11,8 +14,8 @@ use tonic::{Code, Request, Status};
 use crate::api::streams::{Renewing, create, watch};
 use crate::proto::{authpb, etcdserverpb as pb};
 use crate::rig::{
-    Cluster, READY, Server, ctl, ctl_at, ctl_lines, fails, free_port, get, http_get, next_message,
-    offset_of, poll, put, refused,
+    Cluster, READY, Server, ctl, ctl_at, ctl_lines, fails, free_port, get, holdfast, http_get,
+    lossy, next_message, offset_of, poll, printed, put, refused, until,
 };
 
 /// The cheapest password hashes.
@@ -156,6 +159,13 @@ async fn only_root_gets_the_report_of_a_take_over() {
         assert_eq!(Addition::decode(answer).expect("a status").report.is_some(), has_report);
     }
     ctl(&server, &["--user=root:r", "takeover", "status"]);
+    let wait = |words: &str| {
+        let line = format!("ctl --endpoints={} takeover status {words}", server.client_url(0));
+        printed(&mut holdfast(&Vec::from_iter(line.split(' ')))).0
+    };
+    // Only the first wait can succeed, and no time would help the others.
+    let waits = ["--user=root:r", "--user=root:r --back", "--user=root:x", "--user=bob:b"];
+    assert_eq!(waits.map(|words| wait(&format!("{words} --wait=1h"))), [0, 1, 2, 1].map(Some));
     for (user, command) in
         [("--user=bob:b", "status"), ("--user=bob:b", "next"), ("--user=", "status")]
     {
@@ -315,4 +325,31 @@ async fn no_password_or_token_is_logged_and_no_password_is_stored() {
     server.launch();
     let channel = server.cluster.channel(0).await;
     log_in(&channel, "root", password).await.expect("the right password");
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
+async fn check_perf_logs_in_once_and_the_details_of_a_user_ignore_the_format_table() {
+    // With this cost, the logins of 50 clients would outlast the command's timeout.
+    let server = Server::start("users-check-perf", &["--bcrypt-cost=12"]).await;
+    ctl_lines(
+        &server,
+        &["role add root", "user add root:r", "user grant-role root root", "auth enable"],
+    );
+    let endpoint = format!("--endpoints={}", server.client_url(0));
+    let mut check = holdfast(&["ctl", &endpoint, "--user=root:r", "check", "perf"]);
+    let mut check = check.stdout(Stdio::piped()).spawn().expect("the binary runs");
+    until("the check writes", async || {
+        assert_eq!(check.try_wait().expect("it is a child"), None);
+        !ctl(&server, &["--user=root:r", "get", "--prefix", "/", "--keys-only", "--limit=1"])
+            .is_empty()
+    })
+    .await;
+    kill_process(Pid::from_child(&check), Signal::INT).expect("it runs");
+    let said = lossy(&check.wait_with_output().expect("it ends").stdout);
+    assert!(said.contains("Throughput") && !said.contains("ERROR"), "{said}");
+
+    let details =
+        |format| ctl(&server, &["--user=root:r", "user", "get", "root", "--detail", format]);
+    assert_eq!(details("-wtable"), details("-wsimple"));
 }

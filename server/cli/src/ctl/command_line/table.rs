@@ -339,13 +339,22 @@ const TAKEOVER: &[Command] = &[
     .details(STEPS),
     leaf(
         "status",
-        "",
+        "[options]",
         "Shows the members of both kinds, their comparisons, and the next step",
-        NONE,
+        WAIT_FLAGS,
         Action::Takeover(None),
     )
-    .details("A comparison can name keys and permissions. So with authentication, the command needs the role root."),
+    .details(WAIT),
 ];
+
+const WAIT_FLAGS: &[Flag] = &[
+    Flag::span("wait", "", "Waits at most this long until the next step is possible, such as 10m"),
+    Flag::switch("back", "Lets --wait wait for the step back to etcd"),
+];
+
+const WAIT: &str = "\
+The exit code is 9 if no step has become possible within --wait. It is 1 if a member differs from etcd, unless --back is
+given. A comparison can name keys and permissions. So with authentication, the command needs the role root.";
 
 const NEXT_FLAGS: &[Flag] = &[
     Flag::switch("confirm-switch", "Allows the last step, after which no etcd can join"),

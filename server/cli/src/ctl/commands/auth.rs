@@ -16,7 +16,7 @@ use holdfast_core::api::rejection::Rejection;
 use holdfast_net::proto::{authpb, etcdserverpb as pb};
 
 use crate::ctl::client::Client;
-use crate::ctl::print::Answer;
+use crate::ctl::print::{Answer, Format};
 use crate::ctl::{Session, complain};
 
 /// Enables authentication. If only the role root is missing, creates it and grants it.
@@ -94,14 +94,17 @@ pub(crate) async fn user_get(mut session: Session) -> Result<(), Exit> {
         let shown = |answer| Answer::User(name.clone(), answer);
         return client.perform(&method::USER_GET, &request, shown).await;
     }
-    let role_shown = |role: &str, answer| Answer::Role(role.to_owned(), answer);
-    client.settings.printer.text(&role_shown("", pb::AuthRoleGetResponse::default()))?;
+    // The permissions have no table. etcdctl, too, begins with its plain text.
+    let mut printer = client.settings.printer;
+    if printer.format == Format::Table {
+        printer.format = Format::Simple;
+    }
     let answer = client.ask(&method::USER_GET, &request).await?;
     crate::ctl::say(format!("User: {name}\n").as_bytes())?;
     for role in answer.roles {
         crate::ctl::say(b"\n")?;
         let request = pb::AuthRoleGetRequest { role: role.clone() };
-        client.perform(&method::ROLE_GET, &request, |answer| role_shown(&role, answer)).await?;
+        printer.show(&Answer::Role(role, client.ask(&method::ROLE_GET, &request).await?))?;
     }
     Ok(())
 }

@@ -170,9 +170,9 @@ fn failures(stats: &Stats) -> String {
 }
 
 async fn connect(settings: &Settings, count: usize) -> Result<Vec<Client>, Exit> {
-    let mut clients = Vec::with_capacity(count);
-    for _ in 0..count {
-        clients.push(settings.connect().await?);
+    let mut clients = vec![settings.connect().await?];
+    for _ in 1..count {
+        clients.push(clients[0].connect_again().await?);
     }
     Ok(clients)
 }
@@ -181,7 +181,7 @@ async fn connect(settings: &Settings, count: usize) -> Result<Vec<Client>, Exit>
 async fn unused(client: &Client, prefix: &[u8], remedy: &str) -> Result<(), Exit> {
     let (key, range_end) = under(prefix);
     let request = pb::RangeRequest { key, range_end, limit: 1, ..Default::default() };
-    let found = client.ask(&method::RANGE, &request).await?;
+    let found = client.restarted().ask(&method::RANGE, &request).await?;
     if found.kvs.is_empty() {
         return Ok(());
     }

@@ -11,6 +11,7 @@
 //! Worked example: `next` wants to remove e3. etcd refuses, because h1 has been connected for less than 5 s.
 //! The command tries again until e3 is no member.
 
+mod status;
 mod survey;
 mod words;
 
@@ -57,13 +58,16 @@ const NEEDS_ROOT: &str =
     "takeover needs a user with the role root: set --user, or --cert to such a user's certificate";
 
 pub(crate) async fn run(session: Session, goal: Option<Program>) -> Result<(), Exit> {
-    let denials = [Rejection::PermissionDenied, Rejection::UserEmpty];
-    perform(session, goal).await.map_err(|exit| {
-        match denials.iter().any(|denial| denial.text() == exit.sentence()) {
-            true => Exit::new(exit.code, format!("{}: {NEEDS_ROOT}", exit.sentence())),
-            false => exit,
-        }
+    perform(session, goal).await.map_err(|exit| match lacks_root(&exit) {
+        true => Exit::new(exit.code, format!("{}: {NEEDS_ROOT}", exit.sentence())),
+        false => exit,
     })
+}
+
+fn lacks_root(exit: &Exit) -> bool {
+    [Rejection::PermissionDenied, Rejection::UserEmpty]
+        .iter()
+        .any(|it| it.text() == exit.sentence())
 }
 
 async fn perform(mut session: Session, goal: Option<Program>) -> Result<(), Exit> {
@@ -71,18 +75,8 @@ async fn perform(mut session: Session, goal: Option<Program>) -> Result<(), Exit
     let client = Client::of(&mut session).await?;
     match (goal, client.settings.printer.format) {
         (Some(goal), Format::Simple) => advance(&client, goal, &session.invocation.flags).await,
-        (None, format @ (Format::Simple | Format::Table | Format::Json)) => {
-            let cluster = Cluster::survey(&client).await?;
-            let shown = if format == Format::Json {
-                words::json(&cluster)
-            } else {
-                words::status(&cluster)
-            };
-            say(shown.as_bytes())?;
-            match cluster.survey.members.iter().find_map(Seen::difference) {
-                Some(_) => Err(Exit::error("a member of Holdfast differs from etcd")),
-                None => Ok(()),
-            }
+        (None, Format::Simple | Format::Table | Format::Json) => {
+            status::show(&client, &session.invocation.flags).await
         }
         _ => {
             Err(Exit::bad_args("this command lacks that output format: `takeover status` has json"))

@@ -73,7 +73,10 @@ fn planned(cluster: &Cluster, goal: Program) -> String {
 
 pub(super) fn outlook(cluster: &Cluster, goal: Program, done: Step) -> String {
     match done {
-        Step::Add => "Go on when `takeover status` shows the new member's program.\n".into(),
+        Step::Add => {
+            let way = if goal == Program::Etcd { " --back" } else { "" };
+            format!("Go on when `takeover status --wait 10m{way}` has succeeded.\n")
+        }
         _ => format!(
             "Endpoints: {}\nNext step: {}.\n",
             cluster.endpoints().join(",").escape_debug(),
