@@ -96,6 +96,15 @@ fn the_commands_of_the_tls_page_work() {
 
 #[test]
 #[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
+fn the_commands_of_the_page_on_members_work() {
+    let mut all = steps("docs/TLS.md");
+    all.truncate(2);
+    all.extend(steps("docs/MEMBERS.md"));
+    run("members", all);
+}
+
+#[test]
+#[cfg_attr(not(long_tests), ignore = "set HOLDFAST_LONG_TESTS")]
 fn http() {
     let mut all = steps("README.md");
     all.truncate(1);
@@ -209,7 +218,8 @@ fn here() -> impl Fn(&str) -> String {
 }
 
 /// The replacements for programs, folders, and the machines of the three members and of a proxy.
-const HERE: [(&str, &str); 8] = [
+const HERE: [(&str, &str); 9] = [
+    ("kill %$i; wait %$i", "stop m$i"),
     ("kill $!; wait $!", "stop default"),
     ("target/release/holdfast", "holdfast"),
     ("/var/tmp", ".."),
