@@ -1,10 +1,10 @@
 // Uses the console while time passes and members fail. Each test has a cluster and a page of its own.
 
 import assert from "node:assert/strict";
-import { readFileSync, renameSync } from "node:fs";
+import { readFileSync, renameSync, rmSync } from "node:fs";
 import { after, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { folder, startBrowser, startBucket, startCluster, startConsole } from "./rig.js";
+import { folder, run, startBrowser, startBucket, startCluster, startConsole } from "./rig.js";
 
 const browser = await startBrowser();
 after(() => browser.close());
@@ -122,7 +122,35 @@ scene("a watch is not live while its only member hangs, and shows a gap after a 
   await it.ctl("put a 1", "put a 2", "put b 3", "compaction 4");
   await it.page.context().setOffline(false);
   await it.sees(/^b$/, it.card("Live watch"));
-  assert.deepEqual(await it.column("Key"), ["b", "A compaction has removed changes up to here."]);
+  assert.deepEqual(await it.column("Key"), ["b", "Changes up to here are missing after a compaction or a restore."]);
+});
+
+scene("a watch shows a gap after a restore, and after an empty start", 1, [], {}, async (it) => {
+  const data = `${folder}/${new URL(it.urls[0]).port}`;
+  await it.ctl("put a 1", `snapshot save ${data}.db`);
+  await it.open("keys");
+  await it.watch();
+  await it.restart(0, async () => {
+    rmSync(data, { recursive: true });
+    const peer = [`--initial-cluster=m1=${it.peers[0]}`, `--initial-advertise-peer-urls=${it.peers[0]}`];
+    await run(process.env.HOLDFAST, [
+      "util",
+      "snapshot",
+      "restore",
+      `${data}.db`,
+      `--data-dir=${data}`,
+      "--name=m1",
+      ...peer,
+    ]);
+  });
+  await it.sees("after a compaction or a restore");
+  await it.put("restored", "1");
+  await it.sees("restored", it.card("Live watch"));
+  await it.restart(0, () => rmSync(data, { recursive: true }));
+  await it.sees("The store has gone back");
+  await it.put("empty", "1");
+  await it.sees("empty", it.card("Live watch"));
+  assert.equal((await it.column("Key")).length, 2);
 });
 
 scene("a large delete is one row, and the list is still there after a visit to a key", 1, [], {}, async (it) => {

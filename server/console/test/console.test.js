@@ -275,6 +275,7 @@ test("lost members, a lost majority and a lost connection are shown", async () =
     members[at].kill("SIGKILL");
     await sees(text);
     if (at === 2) await sees(/m3 is unreachable\..* start it again\. .*member replace/);
+    if (at === 0) await sees("start those that are down");
     if (at !== 1) continue;
     await sees("The majority is lost");
     await open("key", { key: "/app/config" });

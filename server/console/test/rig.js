@@ -78,10 +78,12 @@ export async function startCluster(size, flags, { scheme = "http", ctlFlags = []
     members,
     ctl,
     call,
-    async restart(at) {
+    peers,
+    async restart(at, meanwhile = () => {}) {
       members[at].ref();
       members[at].kill("SIGTERM");
       await once(members[at], "exit");
+      await meanwhile();
       members[at] = start(at);
     },
     put: (key, value, lease) => call("kv/put", { key: base64(key), value: base64(value), lease }),

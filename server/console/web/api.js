@@ -117,7 +117,7 @@ async function send(name, fields, signal) {
   // A line feed in a link must not add a field.
   const lines = Object.entries(fields).map(([field, value]) => `${field}=${value}`.replaceAll("\n", "\\x0a"));
   const response = await fetch(`api/${name}`, { method: "POST", headers, body: lines.join("\n"), signal }).catch(() => {
-    throw new Error(SILENT);
+    throw new Error(SILENT, { cause: 503 });
   });
   if (response.ok) {
     const member = decodeURIComponent(response.headers.get("x-holdfast-member") ?? location.host);

@@ -8,7 +8,7 @@ import { keyPage } from "./pages/key.js";
 import { keysPage, searchPage } from "./pages/keys.js";
 import { leasePage, loadPage } from "./pages/load.js";
 import { usersPage } from "./pages/users.js";
-import { card, detail, empty, failure, loading } from "./widgets.js";
+import { card, detail, empty, failure, loading, remedy } from "./widgets.js";
 
 /** @type {Map<string, [tab: string, (query: URLSearchParams, signal: AbortSignal) => Node[]]>} */
 const PAGES = new Map([
@@ -70,7 +70,12 @@ async function navigate() {
     else main.replaceChildren(card(tab, null, empty("This page needs the role root.")));
     if (document.activeElement === document.body && name) main.focus({ preventScroll: true });
   } catch (error) {
-    if (!signal.aborted) main.replaceChildren(failure(error), element("div", "", button("Try again", navigate)));
+    if (!signal.aborted)
+      main.replaceChildren(
+        failure(error),
+        element("div", "", remedy(error)),
+        element("div", "", button("Try again", navigate)),
+      );
   }
 }
 

@@ -112,7 +112,13 @@ type Change = { key: string; is_cut: boolean; revision: number; version: number;
 /** The changes of one revision that are too many to list. */
 type Bulk = { revision: number; puts: number; deletes: number };
 /** No change up to `revision` will follow. */
-type WatchLine = { events: Change[]; summaries?: Bulk[]; revision?: number; is_overrun: boolean };
+type WatchLine = {
+  events: Change[];
+  summaries?: Bulk[];
+  revision?: number;
+  is_overrun: boolean;
+  is_compacted?: boolean;
+};
 
 interface Value {
   format: "kubernetes" | "text" | "bytes";

@@ -31,6 +31,13 @@ export function failure(error) {
   return element("p", { class: "notice bad", role: "alert" }, error instanceof Error ? error.message : String(error));
 }
 
+/** What to do if no member can answer. @param {unknown} error */
+export function remedy(error) {
+  const advice =
+    "Read the logs of the members, and start those that are down. “ctl endpoint health” asks each of them.";
+  return error instanceof Error && error.cause === 503 && warning(advice);
+}
+
 /** @param {number} share @param {string} tone */
 export function bar(share, tone = "") {
   return element("div", `bar ${tone}`, element("i", { style: `width: ${Math.min(100, share * 100)}%;` }));
@@ -81,7 +88,7 @@ export function delivered(...children) {
       update(state);
       content.hidden = false;
     } catch (error) {
-      update(state, failure(error), age());
+      update(state, failure(error), remedy(error), age());
     }
     clearTimeout(late);
     content.classList.toggle("stale", state.hasChildNodes());

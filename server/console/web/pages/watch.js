@@ -6,6 +6,7 @@ import * as format from "../format.js";
 import { badge, card, detail, failure, keyLink, list, prefixLink, table } from "../widgets.js";
 
 const ROWS_MAX = 500;
+const COMPACTED = "Changes up to here are missing after a compaction or a restore.";
 
 /** @typedef {Change | Bulk | { revision: number, gap: string }} Row */
 /** @typedef {{ rows: Row[], complete: number | null, isUnchecked?: boolean, isRunning: boolean, ended: string }} Log `rows` has all changes up to `complete`. */
@@ -32,7 +33,7 @@ export function liveWatch(prefix, signal) {
       const isChecked = !log.isUnchecked;
       update(state, isChecked ? badge("live", "good") : badge("unchecked", "warn"), `from ${line.member}`);
       update(trouble, !isChecked && detail("This member runs an older release, so changes may be missing."));
-      if (line.is_overrun) return update(state, badge("pausing", "warn"));
+      if (line.is_overrun || line.is_compacted) return update(state, badge("pausing", "warn"));
     }
     throw new Error("The member has closed it.");
   }
@@ -76,20 +77,23 @@ export function liveWatch(prefix, signal) {
 }
 
 /** @param {Log} log @param {WatchLine} line @param {boolean} isFirst Whether a connection begins with this line. */
-function add(log, { events, summaries = [], revision, is_overrun }, isFirst) {
+function add(log, { events, summaries = [], revision, is_overrun, is_compacted }, isFirst) {
   /** @type {Row[]} */
   const rows = [...events.reverse(), ...summaries];
   const { complete } = log;
   const reached = revision ?? rows[0]?.revision ?? log.rows[0]?.revision ?? 0;
+  /** @param {string} gap */
+  const mark = (gap) => rows.unshift({ revision: reached, gap });
   if (isFirst && (log.isUnchecked || (complete !== null && revision === undefined))) {
-    rows.push({ revision: reached, gap: "Changes may be missing here, because an older release cannot resume." });
+    mark("Changes may be missing here, because an older release cannot resume.");
   } else if (isFirst && complete !== null) {
     // The member sends the later changes again.
-    log.rows = log.rows.filter((row) => row.revision <= reached);
-    if (reached > complete) rows.push({ revision: reached, gap: "A compaction has removed changes up to here." });
+    log.rows = reached < complete ? [] : log.rows.filter((row) => row.revision <= reached);
+    if (reached < complete) mark("The store has gone back to this revision, so the earlier rows are removed.");
+    if (reached > complete) mark(COMPACTED);
   }
-  if (is_overrun)
-    rows.unshift({ revision: reached, gap: "Too many changes up to here are left out. Choose a longer prefix." });
+  if (is_compacted) mark(COMPACTED);
+  if (is_overrun) mark("Too many changes up to here are left out. Choose a longer prefix.");
   [log.complete, log.isUnchecked] = [revision ?? null, revision === undefined];
   log.rows = [...rows, ...log.rows].sort((a, b) => b.revision - a.revision).slice(0, ROWS_MAX);
 }

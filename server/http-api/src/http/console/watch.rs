@@ -150,24 +150,27 @@ impl Watch {
             if !response.created {
                 self.check_permissions()?;
             }
-            if response.canceled {
+            // The revisions that a restore has skipped count as compacted, too.
+            let is_compacted = response.compact_revision != 0;
+            if response.canceled && !is_compacted {
                 return Err(Status::aborted(format!(
-                    "the member has ended the watch {}",
+                    "the member has ended the watch: {}",
                     response.cancel_reason
                 )));
             }
             let (events, summaries, is_cut) = shown(&response.events, &mut rows);
             let is_overrun = is_cut || had_too_many_bytes && !response.events.is_empty();
-            if is_overrun {
+            if is_overrun || is_compacted {
                 complete = self.viewer.state().mark().revision.0;
             } else if response.events.is_empty() && !response.created {
                 complete = complete.max(response.header.map_or(0, |header| header.revision));
             }
             let line = json!({
-                "events": events, "summaries": summaries, "revision": complete, "is_overrun": is_overrun,
+                "events": events, "summaries": summaries, "revision": complete,
+                "is_overrun": is_overrun, "is_compacted": is_compacted,
             });
             let line = format!("{line}\n");
-            if self.lines.send(Ok(line.into())).await.is_err() || is_overrun {
+            if self.lines.send(Ok(line.into())).await.is_err() || is_overrun || is_compacted {
                 break;
             }
         }
