@@ -91,8 +91,12 @@ async fn repeat(arguments: &Arguments) -> Result<ExitStatus, Error> {
         let ended = run(arguments, first.wrapping_add(done), &mut signals, &tally).await;
         let has_passed = ended.as_ref().is_ok_and(ExitStatus::success);
         done += 1;
-        if runs > 1 && !signals.has_arrived {
-            let verdict = if has_passed { "passed" } else { "failed" };
+        if runs > 1 {
+            let verdict = match has_passed {
+                _ if signals.has_arrived => "been interrupted",
+                true => "passed",
+                false => "failed",
+            };
             say(format_args!("run {done} of {runs} has {verdict}"));
         }
         if !has_passed || done == runs || signals.has_arrived {

@@ -48,12 +48,12 @@ const FLAGS: &[Flag] = &[
     ),
     Flag::switch(
         "tls",
-        "Demand TLS with a client certificate. ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY name the files. The common name is the first --user, or root",
+        "Demand TLS with a client certificate. ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY name the files",
     ),
     Flag::list(
         "user",
         "",
-        "NAME:PASSWORD of a user who may read and write all keys. Turns authentication on. Repeat it for more users; only root may administer",
+        "NAME:PASSWORD of a user who may read and write all keys. Turns authentication on. Repeat it for more users; only root may administer. With --tls, one NAME without a password is the certificate's user",
     ),
     Flag::text("snapshot", "", "Begin with the keys, leases and users of this snapshot file"),
 ];
@@ -63,8 +63,8 @@ pub(super) struct Arguments {
     pub seed: Option<u64>,
     pub runs: u64,
     pub has_tls: bool,
-    /// Names and passwords.
-    pub users: Vec<(String, String)>,
+    /// Names and passwords. The certificate's user has no password.
+    pub users: Vec<(String, Option<String>)>,
     pub snapshot: Option<PathBuf>,
     pub command: Vec<OsString>,
 }
@@ -107,12 +107,18 @@ impl Arguments {
         if let Some(name) = ["only", "user", "snapshot"].into_iter().find(is_blank) {
             return Err(format!("--{name} is empty: give it a value, or leave it out"));
         }
+        let users: Vec<_> =
+            flags.list("user").iter().map(|it| user(it)).collect::<Option<_>>().ok_or(USER)?;
+        let has_tls = flags.switch("tls");
+        if users.iter().filter(|(_, password)| password.is_none()).count() > usize::from(has_tls) {
+            return Err(USER.into());
+        }
         Ok(Arguments {
             faults,
             seed,
             runs: runs.unwrap_or(1),
-            has_tls: flags.switch("tls"),
-            users: flags.list("user").iter().map(|it| user(it)).collect::<Result<_, _>>()?,
+            has_tls,
+            users,
             snapshot: flags.path("snapshot").map(Path::to_owned),
             command,
         })
@@ -130,9 +136,10 @@ fn fault(name: &str) -> Result<Kind, String> {
     )
 }
 
-fn user(text: &str) -> Result<(String, String), String> {
-    let parts =
-        text.split_once(':').filter(|(name, password)| !name.is_empty() && !password.is_empty());
-    let (name, password) = parts.ok_or("--user takes NAME:PASSWORD, without a comma in either")?;
-    Ok((name.into(), password.into()))
+const USER: &str = "--user takes NAME:PASSWORD, without a comma in either. With --tls, one user may be only a NAME";
+
+fn user(text: &str) -> Option<(String, Option<String>)> {
+    let (name, password) =
+        text.split_once(':').map_or((text, None), |(name, rest)| (name, Some(rest)));
+    (!name.is_empty() && password != Some("")).then(|| (name.into(), password.map(Into::into)))
 }

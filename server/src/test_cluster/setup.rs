@@ -2,7 +2,7 @@
 //!
 //! Law: all of that is in place before the command starts, and meets no fault.
 //!
-//! Worked example: with `--tls --user app:secret`, the command gets a certificate for `app`, and
+//! Worked example: with `--tls --user app`, the command gets a certificate for `app`, and
 //! root gets a random password.
 
 use std::ffi::OsString;
@@ -19,8 +19,8 @@ use holdfast_core::store::Fault;
 use holdfast_net::proto::authpb::{Permission, permission};
 use holdfast_server::{Client, Cluster, Config, Error, Tls};
 use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
+    Issuer, KeyPair, KeyUsagePurpose,
 };
 use tempfile::TempDir;
 
@@ -46,7 +46,9 @@ pub(super) async fn start(arguments: &Arguments) -> Result<Setup, Error> {
     // With etcd's timing, a busy machine causes no elections, and short leases last as in production.
     let config = Config::temporary().heartbeat_interval(Duration::from_millis(100));
     let (mut config, mut variables) = (config.election_timeout(Duration::from_secs(1)), Vec::new());
-    let name = arguments.users.first().map_or("root", |(name, _)| name);
+    // With authentication, the JSON gateway refuses a certificate that has a common name.
+    let named = arguments.users.iter().find(|(_, password)| password.is_none());
+    let name = named.map(|(name, _)| &name[..]).or(arguments.users.is_empty().then_some("root"));
     let certificates = arguments.has_tls.then(|| certify(name)).transpose().map_err(|error| {
         Fault::new(
             "cannot make certificates",
@@ -71,14 +73,16 @@ pub(super) async fn start(arguments: &Arguments) -> Result<Setup, Error> {
 }
 
 /// Writes an authority, and one certificate for the members and the command.
-fn certify(name: &str) -> Result<TempDir, Box<dyn std::error::Error>> {
+fn certify(name: Option<&str>) -> Result<TempDir, Box<dyn std::error::Error>> {
     let (mut authority, authority_key) = (CertificateParams::default(), KeyPair::generate()?);
     authority.distinguished_name.push(DnType::CommonName, "holdfast test-cluster");
     authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     authority.key_usages = vec![KeyUsagePurpose::KeyCertSign];
     let trusted = authority.self_signed(&authority_key)?;
     let mut own = CertificateParams::new(["127.0.0.1", "localhost"].map(String::from))?;
-    own.distinguished_name.push(DnType::CommonName, name);
+    own.distinguished_name = DistinguishedName::new();
+    own.distinguished_name.push(DnType::OrganizationName, "holdfast test-cluster");
+    name.inspect(|name| own.distinguished_name.push(DnType::CommonName, *name));
     own.extended_key_usages =
         vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     // Python demands this extension.
@@ -118,25 +122,27 @@ fn restore(
 }
 
 /// Turns authentication on if there are users. Returns a client with all permissions.
-async fn add_users(client: Client, users: &[(String, String)]) -> Result<Client, Fault> {
+async fn add_users(client: Client, users: &[(String, Option<String>)]) -> Result<Client, Fault> {
     if users.is_empty() {
         return Ok(client);
     }
     let random = format!("{:x}", RandomState::new().hash_one(()));
     let given = users.iter().rfind(|(name, _)| name == "root");
-    let root = given.map_or(&random, |(_, password)| password);
+    let root = given.and_then(|(_, password)| password.as_ref()).unwrap_or(&random);
     // A snapshot may have authentication already. Otherwise the login is skipped.
     let client = client.with_user("root", root);
     let steps = async {
         for (name, password) in users {
-            add_user(&client, name, password).await?;
+            add_user(&client, name, password.as_ref().unwrap_or(&random)).await?;
         }
         add_user(&client, "root", root).await?;
         client.timed().ask(&pb::AUTH_ENABLE, &pb::AuthEnableRequest {}).await
     };
     steps.await.map_err(|failure| {
         let why = match failure.is_refusal() {
-            true => "the snapshot has authentication: add --user root:PASSWORD with its password",
+            true => {
+                "the password of the snapshot's root is missing or wrong: add --user root:PASSWORD"
+            }
             false => failure.status.message(),
         };
         Fault::new("cannot add the users", "--user", why.to_owned())
@@ -144,7 +150,7 @@ async fn add_users(client: Client, users: &[(String, String)]) -> Result<Client,
     Ok(client)
 }
 
-/// A user of the snapshot keeps its roles, and gets the new password.
+/// A user of the snapshot gets the new password, and a further role.
 async fn add_user(client: &Client, name: &str, password: &str) -> Result<(), Failure> {
     let (name, password) = (name.to_owned(), password.to_owned());
     let user = pb::AuthUserAddRequest {
@@ -160,15 +166,15 @@ async fn add_user(client: &Client, name: &str, password: &str) -> Result<(), Fai
                 ..Default::default()
             };
             client.timed().ask(&pb::USER_CHANGE_PASSWORD, &change).await?;
-            if name != "root" {
-                return Ok(());
-            }
         }
         added => drop(added?),
     }
     let role = if name == "root" { "root".to_owned() } else { format!("test-cluster-{name}") };
     if name != "root" {
-        client.timed().ask(&pb::ROLE_ADD, &pb::AuthRoleAddRequest { name: role.clone() }).await?;
+        // The role may exist already. After any other error, the next call fails.
+        drop(
+            client.timed().ask(&pb::ROLE_ADD, &pb::AuthRoleAddRequest { name: role.clone() }).await,
+        );
         let perm_type = permission::Type::Readwrite.into();
         let perm = Some(Permission { perm_type, key: "\0".into(), range_end: "\0".into() });
         let grant = pb::AuthRoleGrantPermissionRequest { name: role.clone(), perm };

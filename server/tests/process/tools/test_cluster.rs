@@ -152,7 +152,7 @@ fn runs_are_repeated_on_new_clusters_until_one_fails() {
 async fn a_cluster_with_tls_users_and_a_snapshot_still_loses_answers() {
     let server = Server::start("test-cluster-snapshot", &[]).await;
     let file = text(&server.layout.data_dir(0).with_extension("db"));
-    let users = ["user add root:r", "user grant-role root root", "auth enable"];
+    let users = ["user add root:r", "user add app:old", "user grant-role root root", "auth enable"];
     ctl_lines(&server, &["put old 1"]);
     ctl_lines(&server, &users);
     ctl_lines(&server, &[&format!("--user=root:r snapshot save {file}")]);
@@ -160,7 +160,8 @@ async fn a_cluster_with_tls_users_and_a_snapshot_still_loses_answers() {
         ctl --user app:pw get old && ! ctl user list && ! ctl --user app:x get old || exit 9
         ! ETCDCTL_CERT= ETCDCTL_KEY= ctl --command-timeout 1s --user app:pw get old || exit 8
         while ctl put a 1 >/dev/null; do :; done"#;
-    let args = ["--tls", "--snapshot", &file, "--only=lose_answer", "--user=app:pw"];
+    let args =
+        ["--tls", "--snapshot", &file, "--only=lose_answer", "--user=app:pw", "--user=robot"];
     let (code, _, errors) = Run::start(&[&args[..], &["true"]].concat()).end();
     assert!(code == Some(125) && errors.contains("add --user root:PASSWORD"), "{errors}");
     let all = [&args[..], &["--user=root:r", "sh", "-c", script]].concat();

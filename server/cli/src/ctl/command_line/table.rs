@@ -348,7 +348,11 @@ const TAKEOVER: &[Command] = &[
 ];
 
 const WAIT_FLAGS: &[Flag] = &[
-    Flag::span("wait", "", "Waits at most this long until the next step is possible, such as 10m"),
+    Flag::span(
+        "wait",
+        "",
+        "Waits until the next step is possible, and asks no more after this time, such as 10m",
+    ),
     Flag::switch("back", "Lets --wait wait for the step back to etcd"),
 ];
 
