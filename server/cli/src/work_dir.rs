@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use holdfast_core::store::Cause;
 use holdfast_host::start::supervisor;
+use holdfast_storage::disk::rename_file;
 use tempfile::{Builder, TempDir};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -41,7 +42,7 @@ impl WorkDir {
         let path = folder.path().to_owned();
         let new = path.join("lock");
         let lock = File::create(&new).ok().filter(|file| file.try_lock().is_ok());
-        let _lock = lock.filter(|_| fs::rename(new, path.join(MARK)).is_ok());
+        let _lock = lock.filter(|_| rename_file(&new, &path.join(MARK)).is_ok());
         // An error is ignored: without this thread, the folder is left behind only after an interrupt.
         drop(std::thread::Builder::new().spawn(move || remove_when_interrupted(&path)));
         Ok(WorkDir { folder, _lock })
