@@ -147,7 +147,8 @@ impl Relay {
     }
 
     /// Silences the present connections for ever. After `lasts`, each breaks as soon as its client
-    /// has sent something, even before this fault, that has not arrived. A connection without an open call breaks right after `lasts`, because
+    /// has sent something. Bytes that an earlier fault holds back count, too. A connection without an
+    /// open call breaks right after `lasts`, because
     /// its next call could only fail.
     pub async fn leave_half_open(&self, lasts: Duration) {
         let last = self.lock().last_connection;

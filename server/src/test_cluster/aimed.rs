@@ -48,7 +48,8 @@ pub(super) async fn stall_holders(
     Some(lasts)
 }
 
-/// The lease of the oldest key with a lease in each folder. That key holds a lock, or leads an election.
+/// Guesses the leases that hold locks or lead elections. The waiters for a lock put keys with one
+/// prefix, and the oldest key wins. So this takes the oldest leased key of each folder.
 async fn holders(operator: &Client) -> Result<Vec<i64>, Error> {
     let mut entries = operator.range(Get::new(Keys::prefix("")).keys_only()).await?.entries;
     entries.sort_by_key(|entry| entry.created);

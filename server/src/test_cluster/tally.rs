@@ -46,7 +46,7 @@ impl Tally {
         }
     }
 
-    /// Returns how often the fault has struck in this run.
+    /// Counts one more occurrence of the fault, and returns its total for this run.
     fn count(&self, kind: Kind) -> usize {
         let played = &mut *self.played.borrow_mut();
         let (count, last) = played.entry(kind).or_default();
@@ -54,7 +54,7 @@ impl Tally {
         *count
     }
 
-    /// The last strike has missed its aim.
+    /// Removes the fault's last occurrence from the count, because it has tested nothing.
     pub(super) fn take_back(&self, kind: Kind, why: &str) {
         self.played.borrow_mut().entry(kind).and_modify(|(count, _)| *count -= 1);
         self.tell(kind, &format!("does not count: {why}"));

@@ -48,7 +48,8 @@ pub(super) struct RelayThread {
 #[derive(Clone)]
 pub(super) struct RelayHandle {
     pub relay: Arc<Relay>,
-    /// The credentials towards clients and towards members, if the relay decrypts connections.
+    /// The TLS settings for accepting clients, and for dialling members. `None` if the relay passes
+    /// all bytes on unchanged.
     tls: Option<(Arc<Credentials>, Arc<Credentials>)>,
     /// Weak, because a client with a strong handle would keep the event loop's descriptors open.
     event_loop: std::sync::Weak<Handle>,

@@ -48,8 +48,8 @@ pub(crate) enum Value {
     Nothing,
     /// One value, without its quotes.
     Text(String),
-    /// `[a, b]`, or lines that begin with a dash. An item that is no single value becomes a setting of
-    /// its own, with its position as the last part of its key.
+    /// `[a, b]`, or lines that begin with a dash. Nested lists and mappings become separate settings:
+    /// `a: [{b: 1}]` gives the key `a.0.b`.
     List(Vec<String>),
 }
 
@@ -83,7 +83,8 @@ pub(crate) fn parse(text: &str) -> Result<Document, Flaw> {
     read(&text, true)
 }
 
-/// The place of the first comment that lacks the space before it, as in `"a"#b`. etcd accepts that.
+/// The offset of the first comment without a space before it, as in `"a"#b`. etcd accepts such a
+/// comment, and the library refuses it.
 fn tight_comment(text: &str) -> Option<usize> {
     let place = documents(text).find_map(Result::err)?.location()?.span().offset();
     let (at, letter) = text.char_indices().nth(place as usize)?;
@@ -105,7 +106,7 @@ fn documents(text: &str) -> impl Iterator<Item = Result<Spanned<Node>, Error>> {
     serde_saphyr::iter_from_str_with_options(text, options)
 }
 
-/// `may_cut` allows a second attempt without the end of the text.
+/// With `may_cut`, a flaw in a later document causes a second read, of the lines before that flaw.
 fn read(text: &str, may_cut: bool) -> Result<Document, Flaw> {
     let mut documents = documents(text);
     let mut reader = Reader { text, found: Document::default() };

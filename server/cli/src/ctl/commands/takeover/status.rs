@@ -1,7 +1,7 @@
 //! The command `takeover status`, which can wait until the next step is possible.
 //!
-//! Law: the wait ends at once if no time can help: after a difference from etcd, after a refused
-//! login, and on the way back after the switch.
+//! Law: the command does not wait for a state that cannot come. It ends at once if a member's data
+//! differ from etcd's, or if the login is refused. With `--back`, it ends if no etcd can join any more.
 //!
 //! Worked example: h1 was added, and is loading its data. `--wait 10m` ends with the code 0 when h1
 //! has compared its data with etcd's, so that `takeover next` promotes it.

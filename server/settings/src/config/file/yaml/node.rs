@@ -1,6 +1,6 @@
 //! The tree of a YAML document. Unlike the values of `serde_json`, it has places and repeated keys.
 //!
-//! Worked example: `a: [1.10, x]` is a mapping with a list of a word and a text.
+//! Worked example: `a: [1.10, x]` is a `Mapping` whose value is a `List` of a `Word` and a `Text`.
 
 use std::fmt;
 
